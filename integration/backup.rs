@@ -13,24 +13,24 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
-use crate::all_signals_fixture::{self, Data};
+use crate::all_signals_fixture::{self, AllSignalsFixture};
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::metric;
+use crate::metrics::prometheus_api::sum_metric;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(60);
-const ADMIN: &str = "--proxy-enable-admin-api=true";
+const TIMEOUT: Duration = Duration::from_secs(60);
+const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
 
 /// Builds the command `tricord cluster NAME FLAG DIR`.
-fn command(name: &str, metadata: &str, flag: &str, dir: &Path, flags: &[&str]) -> Command {
+fn cluster_command(name: &str, metadata: &str, flag: &str, dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(["cluster", name, flag]).arg(dir).arg(format!("--metadata={metadata}")).args(flags);
     command
 }
 
-fn text(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -39,34 +39,34 @@ async fn run(mut command: Command) -> Result<Output> {
 }
 
 async fn backup(metadata: &str, dir: &Path, flags: &[&str]) -> Result<String> {
-    let output = run(command("backup", metadata, "--into", dir, flags)).await?;
-    ensure!(output.status.success(), "{}", text(&output));
-    Ok(text(&output))
+    let output = run(cluster_command("backup", metadata, "--into", dir, flags)).await?;
+    ensure!(output.status.success(), "{}", output_text(&output));
+    Ok(output_text(&output))
 }
 
 async fn restore(metadata: &str, dir: &Path) -> Result<String> {
-    let output = run(command("restore", metadata, "--from", dir, &[])).await?;
-    ensure!(output.status.success(), "{}", text(&output));
-    Ok(text(&output))
+    let output = run(cluster_command("restore", metadata, "--from", dir, &[])).await?;
+    ensure!(output.status.success(), "{}", output_text(&output));
+    Ok(output_text(&output))
 }
 
 /// Runs `tricord tenant` and returns its output.
-async fn tenant(cluster: &LocalCluster, arguments: &[&str]) -> Result<String> {
+async fn run_tenant_command(cluster: &LocalCluster, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(BINARY);
     command.arg("tenant").args(arguments).arg(format!("--metadata={}", cluster.metadata_addresses()));
     let output = run(command).await?;
-    ensure!(output.status.success(), "{}", text(&output));
-    Ok(text(&output))
+    ensure!(output.status.success(), "{}", output_text(&output));
+    Ok(output_text(&output))
 }
 
 /// Runs a restore that must fail, and returns its output.
-async fn refused(metadata: &str, dir: &Path) -> Result<String> {
-    let output = run(command("restore", metadata, "--from", dir, &[])).await?;
-    ensure!(!output.status.success(), "it was restored: {}", text(&output));
-    Ok(text(&output))
+async fn restore_error(metadata: &str, dir: &Path) -> Result<String> {
+    let output = run(cluster_command("restore", metadata, "--from", dir, &[])).await?;
+    ensure!(!output.status.success(), "the restore succeeded unexpectedly: {}", output_text(&output));
+    Ok(output_text(&output))
 }
 
-fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+fn sorted_entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir)?.collect::<std::io::Result<Vec<_>>>()?;
     let mut paths: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     paths.sort();
@@ -74,227 +74,254 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Returns the directories of all backups in a location.
-fn folders(place: &Path) -> Result<Vec<PathBuf>> {
-    Ok(entries(place)?.into_iter().filter(|path| path.is_dir()).collect())
+fn backup_dirs(location: &Path) -> Result<Vec<PathBuf>> {
+    Ok(sorted_entries(location)?.into_iter().filter(|path| path.is_dir()).collect())
 }
 
 /// Returns the part files of all backups in a location.
-fn parts(place: &Path) -> Result<Vec<PathBuf>> {
+fn part_files(location: &Path) -> Result<Vec<PathBuf>> {
     let mut parts = Vec::new();
-    for folder in folders(place)? {
-        parts.extend(entries(&folder)?);
+    for backup_dir in backup_dirs(location)? {
+        parts.extend(sorted_entries(&backup_dir)?);
     }
     parts.retain(|path| path.extension().is_some_and(|extension| extension == "part"));
     Ok(parts)
 }
 
-fn newest(place: &Path) -> Result<Value> {
-    let text = std::fs::read(place.join("backup.json"))?;
+fn newest_manifest(location: &Path) -> Result<Value> {
+    let text = std::fs::read(location.join("backup.json"))?;
     Ok(serde_json::from_slice::<Value>(&text)?["backup"].clone())
 }
 
-fn files(manifest: &Value) -> Vec<&Value> {
+fn manifest_files(manifest: &Value) -> Vec<&Value> {
     let copies = manifest["copies"].as_array().into_iter().flatten();
     copies.flat_map(|copy| copy["files"].as_array().into_iter().flatten()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
+async fn restores_cluster_onto_different_nodes() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
-    all_signals_fixture::settings(&config, "30d", "400d")?;
+    all_signals_fixture::write_config(&config, "30d", "400d")?;
     let shape = |data_nodes: u16| {
-        let mut flags = Shape::default().flags;
-        flags.extend([ADMIN.to_owned(), format!("--config={}", config.display())]);
+        let mut flags = ClusterTopology::default().flags;
+        flags.extend([ADMIN_API_FLAG.to_owned(), format!("--config={}", config.display())]);
         let replicas = u32::from(data_nodes).min(3);
-        Shape { metadata: 1, data_nodes, shards: 8, replicas, min_insync: 2, flags, ..Shape::default() }
+        ClusterTopology {
+            metadata: 1,
+            data_nodes,
+            shards: 8,
+            replicas,
+            min_insync: 2,
+            flags,
+            ..ClusterTopology::default()
+        }
     };
     let mut cluster = LocalCluster::start(BINARY, &shape(3)).await?;
-    let (writer, asker) = (cluster.ingester()?, cluster.proxy()?);
-    let data = Data::write(&writer, &asker, all_signals_fixture::NOISE).await?;
-    let expected = data.answers(&asker).await?;
+    let (writer, reader) = (cluster.ingester()?, cluster.proxy()?);
+    let fixture = AllSignalsFixture::write(&writer, &reader, all_signals_fixture::NOISE_BYTES).await?;
+    let expected = fixture.run_queries(&reader).await?;
 
-    tenant(&cluster, &["limits", "shop", "--max-series=70000"]).await?;
-    tenant(&cluster, &["token", "ci", "--tenants=shop", "--rights=read"]).await?;
+    run_tenant_command(&cluster, &["limits", "shop", "--max-series=70000"]).await?;
+    run_tenant_command(&cluster, &["token", "ci", "--tenants=shop", "--rights=read"]).await?;
 
     // One replica per shard is enough, so the backup succeeds while a node is down.
     cluster.kill("querier-2").await?;
-    let whole = dir.path().join("whole");
-    let told = backup(&cluster.metadata_addresses(), &whole, &["--part-bytes=65536"]).await?;
-    ensure!(told.contains("8 shards"), "{told}");
-    ensure!(parts(&whole)?.len() > 8, "shards are cut into files: {told}");
-    let manifest = newest(&whole)?;
-    let sent =
-        ["querier-1", "querier-3"].map(|node| cluster.member(node).map(|member| Client::new(&member.http)));
+    let complete = dir.path().join("whole");
+    let printed = backup(&cluster.metadata_addresses(), &complete, &["--part-bytes=65536"]).await?;
+    ensure!(printed.contains("8 shards"), "{printed}");
+    ensure!(part_files(&complete)?.len() > 8, "shards were not split into several files: {printed}");
+    let manifest = newest_manifest(&complete)?;
+    let sources = ["querier-1", "querier-3"]
+        .map(|node| cluster.member(node).map(|member| TestClient::new(&member.http)));
     let mut bytes = 0.0;
-    for node in sent {
-        bytes += metric(&node?, "tricord_backup_bytes_total").await?;
+    for node in sources {
+        bytes += sum_metric(&node?, "tricord_backup_bytes_total").await?;
     }
-    let kept: u64 = files(&manifest).iter().filter_map(|file| file["length"].as_u64()).sum();
-    ensure!(bytes == kept as f64, "{bytes} were sent, {kept} are there");
+    let stored_bytes: u64 = manifest_files(&manifest).iter().filter_map(|file| file["length"].as_u64()).sum();
+    ensure!(bytes == stored_bytes as f64, "{bytes} bytes were sent, but the backup has {stored_bytes}");
     cluster.kill_all().await?;
     drop(cluster);
 
     // With two nodes and `min_insync` 2, both need all restored data before the cluster accepts writes.
-    let mut other = LocalCluster::start(BINARY, &shape(2)).await?;
-    let told = restore(&other.metadata_addresses(), &whole).await?;
-    ensure!(told.contains("has the 8 shards"), "{told}");
-    let limits = tenant(&other, &["limits", "--json"]).await?;
-    let tokens = tenant(&other, &["tokens"]).await?;
+    let mut target = LocalCluster::start(BINARY, &shape(2)).await?;
+    let printed = restore(&target.metadata_addresses(), &complete).await?;
+    ensure!(printed.contains("8 shards from the backup"), "{printed}");
+    let limits = run_tenant_command(&target, &["limits", "--json"]).await?;
+    let tokens = run_tenant_command(&target, &["tokens"]).await?;
     ensure!(limits.contains("70000") && tokens.contains("ci"), "{limits}{tokens}");
-    let (writer, asker) = (other.ingester()?, other.proxy()?);
-    data.check(&asker, &expected).await.context("after the restore")?;
-    let again = refused(&other.metadata_addresses(), &whole).await?;
-    ensure!(again.contains("needs an empty cluster"), "{again}");
-    let other_tenant = [writer, asker.clone()].map(|client| client.tenant("new"));
-    let new = RemoteSeries::new("new", &[("job", "load")]).at(now_ms(), 1.0);
-    eventually(LIMIT, || other_tenant[0].remote_write(std::slice::from_ref(&new))).await?;
+    let (writer, reader) = (target.ingester()?, target.proxy()?);
+    fixture.check(&reader, &expected).await.context("after the restore")?;
+    let error = restore_error(&target.metadata_addresses(), &complete).await?;
+    ensure!(error.contains("needs an empty cluster"), "{error}");
+    let other_tenant = [writer, reader.clone()].map(|client| client.with_tenant("new"));
+    let new = RemoteSeries::new("new", &[("job", "load")]).with_sample(now_ms(), 1.0);
+    eventually(TIMEOUT, || other_tenant[0].remote_write(std::slice::from_ref(&new))).await?;
     ensure!(other_tenant[1].value("sum(new)", None).await? == 1.0);
 
-    other.kill_all().await?;
-    other.restart_all().await?;
-    eventually(LIMIT, || data.check(&asker, &expected)).await.context("after all were killed")?;
+    target.kill_all().await?;
+    target.restart_all().await?;
+    eventually(TIMEOUT, || fixture.check(&reader, &expected)).await.context("after killing all processes")?;
     // Each node has all the data.
     for node in ["querier-1", "querier-2"] {
-        other.kill(node).await?;
-        eventually(LIMIT, || data.check(&asker, &expected))
+        target.kill(node).await?;
+        eventually(TIMEOUT, || fixture.check(&reader, &expected))
             .await
             .with_context(|| format!("without {node}"))?;
-        other.restart(node).await?;
+        target.restart(node).await?;
     }
-    other.kill_all().await?;
+    target.kill_all().await?;
 
     // A single process can restore a cluster's backup too.
-    let flags = ["--shards=8".to_owned(), ADMIN.to_owned(), format!("--config={}", config.display())];
-    let single = Single::builder(BINARY).flags(flags).start().await?;
-    restore(single.rpc(), &whole).await?;
-    data.check(&single.client(), &expected).await.context("in one process")
+    let flags =
+        ["--shards=8".to_owned(), ADMIN_API_FLAG.to_owned(), format!("--config={}", config.display())];
+    let single = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    restore(single.rpc(), &complete).await?;
+    fixture.check(&single.client(), &expected).await.context("in one process")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_changed() -> Result<()> {
+async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
-    all_signals_fixture::settings(&config, "30d", "400d")?;
+    all_signals_fixture::write_config(&config, "30d", "400d")?;
     let flags = |shards: u32| {
-        [ADMIN.to_owned(), format!("--config={}", config.display()), format!("--shards={shards}")]
+        [ADMIN_API_FLAG.to_owned(), format!("--config={}", config.display()), format!("--shards={shards}")]
     };
-    let single = Single::builder(BINARY).flags(flags(4)).start().await?;
-    let data = Data::write(&single.client(), &single.client(), all_signals_fixture::NOISE).await?;
-    let expected = data.answers(&single.client()).await?;
-    let whole = dir.path().join("whole");
-    backup(single.rpc(), &whole, &[]).await?;
+    let single = SingleProcess::builder(BINARY).flags(flags(4)).start().await?;
+    let fixture =
+        AllSignalsFixture::write(&single.client(), &single.client(), all_signals_fixture::NOISE_BYTES)
+            .await?;
+    let expected = fixture.run_queries(&single.client()).await?;
+    let complete = dir.path().join("whole");
+    backup(single.rpc(), &complete, &[]).await?;
     // A backup must not be written to a directory with unrelated files.
-    let output = run(command("backup", single.rpc(), "--into", single.dir(), &[])).await?;
-    ensure!(!output.status.success() && text(&output).contains("is not empty"), "{}", text(&output));
+    let output = run(cluster_command("backup", single.rpc(), "--into", single.dir(), &[])).await?;
+    ensure!(
+        !output.status.success() && output_text(&output).contains("is not empty"),
+        "{}",
+        output_text(&output)
+    );
 
     // A rate limit that is low enough to make data nodes time out is rejected.
-    let none = dir.path().join("none");
-    let output = run(command("backup", single.rpc(), "--into", &none, &["--max-bytes-per-s=131071"])).await?;
+    let unused_dir = dir.path().join("none");
+    let output =
+        run(cluster_command("backup", single.rpc(), "--into", &unused_dir, &["--max-bytes-per-s=131071"]))
+            .await?;
     ensure!(
-        !output.status.success() && text(&output).contains("131071 is not in 131072"),
+        !output.status.success() && output_text(&output).contains("131071 is below the minimum of 131072"),
         "{}",
-        text(&output)
+        output_text(&output)
     );
-    ensure!(!none.exists());
+    ensure!(!unused_dir.exists());
 
     // Kill a backup before it finishes.
-    let half = dir.path().join("half");
-    let mut slow = command("backup", single.rpc(), "--into", &half, &["--max-bytes-per-s=131072"]);
+    let interrupted = dir.path().join("half");
+    let mut slow =
+        cluster_command("backup", single.rpc(), "--into", &interrupted, &["--max-bytes-per-s=131072"]);
     let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    eventually(LIMIT, || async {
-        ensure!(!parts(&half)?.is_empty(), "no file yet");
+    eventually(TIMEOUT, || async {
+        ensure!(!part_files(&interrupted)?.is_empty(), "no file yet");
         Ok(())
     })
     .await?;
     slow.kill()?;
     slow.wait()?;
 
-    let empty = Single::builder(BINARY).flags(flags(4)).start().await?;
+    let empty = SingleProcess::builder(BINARY).flags(flags(4)).start().await?;
     let metadata = empty.rpc();
-    let told = refused(metadata, &half).await?;
-    ensure!(told.contains("half is not a whole backup"), "{told}");
-    let checked = run(check(&half)).await?;
+    let printed = restore_error(metadata, &interrupted).await?;
+    ensure!(printed.contains("half is not a complete backup"), "{printed}");
+    let checked = run(check_command(&interrupted)).await?;
     ensure!(
-        checked.status.code() == Some(2) && text(&checked).contains("not a whole backup"),
+        checked.status.code() == Some(2) && output_text(&checked).contains("not a complete backup"),
         "{}",
-        text(&checked)
+        output_text(&checked)
     );
-    let checked = run(check(&whole)).await?;
+    let checked = run(check_command(&complete)).await?;
     ensure!(
-        checked.status.code() == Some(0) && text(&checked).contains("nothing is damaged"),
+        checked.status.code() == Some(0) && output_text(&checked).contains("no corruption found"),
         "{}",
-        text(&checked)
+        output_text(&checked)
     );
 
     // The error names the file, whether it has a flipped bit, is truncated or is missing.
-    let part = parts(&whole)?.pop().context("a file")?;
+    let part = part_files(&complete)?.pop().context("no part file")?;
     let name = part.file_name().unwrap().to_string_lossy().into_owned();
-    let good = std::fs::read(&part)?;
-    let mut flipped = good.clone();
-    flipped[good.len() / 2] ^= 4;
-    for bad in [Some(flipped.as_slice()), Some(&good[..good.len() - 1]), None] {
-        match bad {
-            Some(bad) => std::fs::write(&part, bad)?,
+    let original = std::fs::read(&part)?;
+    let mut flipped = original.clone();
+    flipped[original.len() / 2] ^= 4;
+    for corrupted in [Some(flipped.as_slice()), Some(&original[..original.len() - 1]), None] {
+        match corrupted {
+            Some(corrupted) => std::fs::write(&part, corrupted)?,
             None => std::fs::remove_file(&part)?,
         }
-        let told = refused(metadata, &whole).await?;
-        ensure!(told.contains(&name), "{told}");
-        let checked = run(check(&whole)).await?;
-        ensure!(checked.status.code() == Some(1) && text(&checked).contains(&name), "{}", text(&checked));
+        let printed = restore_error(metadata, &complete).await?;
+        ensure!(printed.contains(&name), "{printed}");
+        let checked = run(check_command(&complete)).await?;
+        ensure!(
+            checked.status.code() == Some(1) && output_text(&checked).contains(&name),
+            "{}",
+            output_text(&checked)
+        );
     }
-    std::fs::write(&part, &good)?;
+    std::fs::write(&part, &original)?;
 
     // A manifest with a future version or a modified value is rejected.
-    let manifest = folders(&whole)?.pop().context("a backup")?.join("backup.json");
-    let good = std::fs::read_to_string(&manifest)?;
-    let mut later: Value = serde_json::from_str(&good)?;
-    later["version"] = 3.into();
-    let mut changed: Value = serde_json::from_str(&good)?;
+    let manifest = backup_dirs(&complete)?.pop().context("no backup directory")?.join("backup.json");
+    let original = std::fs::read_to_string(&manifest)?;
+    let mut future_version: Value = serde_json::from_str(&original)?;
+    future_version["version"] = 3.into();
+    let mut changed: Value = serde_json::from_str(&original)?;
     changed["backup"]["copies"][0]["seq"] = 1_000_000.into();
-    for (bad, why) in [(later, "has version 3"), (changed, "backup.json is damaged")] {
-        std::fs::write(&manifest, bad.to_string())?;
-        let told = refused(metadata, &whole).await?;
-        ensure!(told.contains(why), "{told}");
+    for (corrupted, expected_error) in
+        [(future_version, "has version 3"), (changed, "backup.json is corrupt")]
+    {
+        std::fs::write(&manifest, corrupted.to_string())?;
+        let printed = restore_error(metadata, &complete).await?;
+        ensure!(printed.contains(expected_error), "{printed}");
     }
-    std::fs::write(&manifest, &good)?;
+    std::fs::write(&manifest, &original)?;
 
-    let others = Single::builder(BINARY).flags(flags(5)).start().await?;
-    let told = refused(others.rpc(), &whole).await?;
-    ensure!(told.contains("a cluster with 4 shards, this one has 5"), "{told}");
-    let classless = Single::builder(BINARY).flags(["--shards=4"]).start().await?;
-    let told = refused(classless.rpc(), &whole).await?;
-    ensure!(told.contains("retention class \"long\""), "{told}");
-    let told = refused(single.rpc(), &whole).await?;
-    ensure!(told.contains("needs an empty cluster"), "{told}");
-    data.check(&single.client(), &expected).await.context("it has what it had")?;
+    let five_shards = SingleProcess::builder(BINARY).flags(flags(5)).start().await?;
+    let printed = restore_error(five_shards.rpc(), &complete).await?;
+    ensure!(printed.contains("has 4 shards, but this cluster has 5"), "{printed}");
+    let classless = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
+    let printed = restore_error(classless.rpc(), &complete).await?;
+    ensure!(printed.contains("retention class \"long\""), "{printed}");
+    let printed = restore_error(single.rpc(), &complete).await?;
+    ensure!(printed.contains("needs an empty cluster"), "{printed}");
+    fixture.check(&single.client(), &expected).await.context("after a rejected restore")?;
 
     // The rejected restores did not change the empty server.
-    restore(metadata, &whole).await?;
-    data.check(&empty.client(), &expected).await
+    restore(metadata, &complete).await?;
+    fixture.check(&empty.client(), &expected).await
 }
 
-fn check(dir: &Path) -> Command {
+fn check_command(dir: &Path) -> Command {
     let mut command = Command::new(BINARY);
     command.arg("check").arg(dir);
     command
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_shard_fails_the_backup_or_is_left_out() -> Result<()> {
-    let mut single = Single::builder(BINARY).flags(["--shards=4"]).start().await?;
-    let one = |n: usize| {
+async fn corrupt_shard_fails_backup_unless_partial() -> Result<()> {
+    let mut single = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
+    let series_for = |n: usize| {
         let series = RemoteSeries::new("load", &[("job", "load"), ("instance", &n.to_string())]);
-        (0..50).fold(series, |series, at| series.at(now_ms() - 60_000 + at * 1_000, (n * 7919) as f64 / 3.0))
+        (0..50).fold(series, |series, index| {
+            series.with_sample(now_ms() - 60_000 + index * 1_000, (n * 7919) as f64 / 3.0)
+        })
     };
-    single.client().remote_write(&(0..400).map(one).collect::<Vec<_>>()).await?;
+    single.client().remote_write(&(0..400).map(series_for).collect::<Vec<_>>()).await?;
     ensure!(single.terminate().await?.success(), "{}", single.log());
     let rocks = single.data_dir().join("store/rocks");
     let files = std::fs::read_dir(rocks)?.collect::<std::io::Result<Vec<_>>>()?;
-    let sorted =
+    let sst_files =
         files.iter().map(std::fs::DirEntry::path).filter(|path| path.extension().is_some_and(|e| e == "sst"));
-    let largest =
-        sorted.max_by_key(|path| path.metadata().map_or(0, |of| of.len())).context("a sorted file")?;
+    let largest = sst_files
+        .max_by_key(|path| path.metadata().map_or(0, |metadata| metadata.len()))
+        .context("no SST file")?;
     let mut bytes = std::fs::read(&largest)?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -303,23 +330,23 @@ async fn a_damaged_shard_fails_the_backup_or_is_left_out() -> Result<()> {
 
     let dir = tempfile::tempdir()?;
     let (failed, partial) = (dir.path().join("failed"), dir.path().join("partial"));
-    let output = run(command("backup", single.rpc(), "--into", &failed, &[])).await?;
-    let told = text(&output);
-    ensure!(!output.status.success() && told.contains("cannot be copied: node 1"), "{told}");
-    ensure!(!failed.join("backup.json").exists(), "{told}");
-    let told = backup(single.rpc(), &partial, &["--partial"]).await?;
-    ensure!(told.contains("is left out") && told.contains("without the shards"), "{told}");
+    let output = run(cluster_command("backup", single.rpc(), "--into", &failed, &[])).await?;
+    let printed = output_text(&output);
+    ensure!(!output.status.success() && printed.contains("cannot be copied: node 1"), "{printed}");
+    ensure!(!failed.join("backup.json").exists(), "{printed}");
+    let printed = backup(single.rpc(), &partial, &["--partial"]).await?;
+    ensure!(printed.contains("is skipped") && printed.contains("missing shards: "), "{printed}");
 
-    let checked = run(check(&partial)).await?;
-    let told = text(&checked);
-    ensure!(checked.status.code() == Some(1) && told.contains("is not in this backup"), "{told}");
+    let checked = run(check_command(&partial)).await?;
+    let printed = output_text(&checked);
+    ensure!(checked.status.code() == Some(1) && printed.contains("is not in this backup"), "{printed}");
 
-    let empty = Single::builder(BINARY).flags(["--shards=4"]).start().await?;
-    let refused = refused(empty.rpc(), &partial).await?;
-    ensure!(refused.contains("lacks the shards"), "{refused}");
-    let output = run(command("restore", empty.rpc(), "--from", &partial, &["--partial"])).await?;
-    ensure!(output.status.success(), "{}", text(&output));
-    let there = empty.client().value("count(load)", None).await?;
-    ensure!(0.0 < there && there < 400.0, "{there} of 400 series");
+    let empty = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
+    let error = restore_error(empty.rpc(), &partial).await?;
+    ensure!(error.contains("is missing shards"), "{error}");
+    let output = run(cluster_command("restore", empty.rpc(), "--from", &partial, &["--partial"])).await?;
+    ensure!(output.status.success(), "{}", output_text(&output));
+    let restored = empty.client().value("count(load)", None).await?;
+    ensure!(0.0 < restored && restored < 400.0, "{restored} of 400 series");
     Ok(())
 }

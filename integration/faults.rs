@@ -24,50 +24,53 @@ mod traces;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, LocalCluster};
+use tricord_testkit::{LocalCluster, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs the binary and returns its stdout. If it fails, the error contains its stderr.
-pub(crate) async fn tricord(args: &[&str]) -> Result<String> {
+pub(crate) async fn run_tricord(args: &[&str]) -> Result<String> {
     let output = tokio::process::Command::new(BINARY).args(args).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Returns the output of `tricord cluster status --json`.
-pub(crate) async fn status(metadata: &str) -> Result<serde_json::Value> {
-    Ok(serde_json::from_str(&tricord(&["cluster", "status", "--json", "--metadata", metadata]).await?)?)
+pub(crate) async fn cluster_status(metadata: &str) -> Result<serde_json::Value> {
+    Ok(serde_json::from_str(&run_tricord(&["cluster", "status", "--json", "--metadata", metadata]).await?)?)
 }
 
 /// Checks that `node` is not in the in-sync set of any shard, so that no write waits for it.
-async fn left_out(metadata: &str, node: u64) -> Result<()> {
-    let status = status(metadata).await?;
+async fn check_not_in_sync(metadata: &str, node: u64) -> Result<()> {
+    let status = cluster_status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
-    let led = shards.iter().filter(|shard| shard["primary"] == node).count();
-    let counts = |shard: &&serde_json::Value| {
+    let primary_count = shards.iter().filter(|shard| shard["primary"] == node).count();
+    let is_in_sync = |shard: &&serde_json::Value| {
         shard["in_sync"].as_array().is_none_or(|nodes| nodes.contains(&node.into()))
     };
-    let waiting = shards.iter().filter(counts).count();
-    ensure!(waiting == 0, "{waiting} shards wait for node {node}, which leads {led}");
+    let in_sync_count = shards.iter().filter(is_in_sync).count();
+    ensure!(
+        in_sync_count == 0,
+        "node {node} is still in sync for {in_sync_count} shards and primary for {primary_count}"
+    );
     Ok(())
 }
 
 /// Checks that the metadata group reports a primary and a full in-sync set for every shard.
-pub(crate) async fn healthy(metadata: &str) -> Result<()> {
-    let status = status(metadata).await?;
+pub(crate) async fn check_healthy(metadata: &str) -> Result<()> {
+    let status = cluster_status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
-    let ill = shards.iter().filter(|shard| {
-        let copies = shard["in_sync"].as_array().map_or(0, Vec::len) as u64;
-        Some(copies) != status["replicas"].as_u64() || shard["state"] != "ok"
+    let unhealthy = shards.iter().filter(|shard| {
+        let in_sync_count = shard["in_sync"].as_array().map_or(0, Vec::len) as u64;
+        Some(in_sync_count) != status["replicas"].as_u64() || shard["state"] != "ok"
     });
-    let ill = ill.count();
-    ensure!(ill == 0 && !shards.is_empty(), "{ill} of {} shards are not well", shards.len());
+    let unhealthy = unhealthy.count();
+    ensure!(unhealthy == 0 && !shards.is_empty(), "{unhealthy} of {} shards are unhealthy", shards.len());
     Ok(())
 }
 
 /// Returns clients for the ingester and the proxy of a local cluster.
-fn faces(cluster: &LocalCluster) -> Result<(Client, Client)> {
+fn ingester_and_proxy(cluster: &LocalCluster) -> Result<(TestClient, TestClient)> {
     Ok((cluster.ingester()?, cluster.proxy()?))
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 /// Maps each crate or module to the crates or modules that it imports.
-type Graph = BTreeMap<String, BTreeSet<String>>;
+type DependencyGraph = BTreeMap<String, BTreeSet<String>>;
 
 /// Runs Cargo in the workspace and returns its output.
 fn cargo(args: &str) -> String {
-    let workspace = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets it");
+    let workspace = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets CARGO_MANIFEST_DIR");
     let output = Command::new(env!("CARGO")).args(args.split(' ')).current_dir(workspace).output().unwrap();
     assert!(output.status.success(), "cargo {args}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -15,22 +15,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{Client, LocalCluster, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
-use alertmanager::Alertmanager;
+use alertmanager::MockAlertmanager;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes a file into `dir` and returns its path.
-fn write(dir: &Path, name: &str, text: &str) -> Result<PathBuf> {
+fn write_file(dir: &Path, name: &str, text: &str) -> Result<PathBuf> {
     let path = dir.join(name);
     std::fs::write(&path, text)?;
     Ok(path)
 }
 
 /// Returns the rule with this name from the rules API.
-async fn rule(client: &Client, name: &str) -> Result<Value> {
+async fn fetch_rule(client: &TestClient, name: &str) -> Result<Value> {
     let groups = client.get("/api/v1/rules", &[("rule_name[]", name)]).await?.success()?.json()?;
     let rule = groups["data"]["groups"][0]["rules"][0].clone();
     ensure!(!rule.is_null(), "no rule {name}: {groups}");
@@ -38,12 +38,12 @@ async fn rule(client: &Client, name: &str) -> Result<Value> {
 }
 
 /// Returns the samples of the last ten minutes, sorted by their timestamps in milliseconds.
-async fn samples(client: &Client, selector: &str) -> Result<Vec<(i64, f64)>> {
+async fn recent_samples(client: &TestClient, selector: &str) -> Result<Vec<(i64, f64)>> {
     let data = client.api("/api/v1/query", &[("query", &format!("{selector}[10m]"))]).await?;
     let mut found = Vec::new();
     for series in data["result"].as_array().context("no series")? {
         for pair in series["values"].as_array().into_iter().flatten() {
-            let time_ms = (pair[0].as_f64().context("no time")? * 1000.0).round() as i64;
+            let time_ms = (pair[0].as_f64().context("no timestamp")? * 1000.0).round() as i64;
             found.push((time_ms, pair[1].as_str().context("no value")?.parse()?));
         }
     }
@@ -51,7 +51,7 @@ async fn samples(client: &Client, selector: &str) -> Result<Vec<(i64, f64)>> {
     Ok(found)
 }
 
-const CHAIN: &str = r#"
+const CHAINED_RULES: &str = r#"
 groups:
 - name: chain
   interval: 1s
@@ -65,56 +65,56 @@ groups:
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn results_are_series_and_files_are_read_again() -> Result<()> {
+async fn records_series_and_reloads_rule_files() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let file = write(dir.path(), "chain.yaml", CHAIN)?;
-    let tricord = Single::builder(BINARY)
+    let file = write_file(dir.path(), "chain.yaml", CHAINED_RULES)?;
+    let tricord = SingleProcess::builder(BINARY)
         .flags([format!("--rule-files={}/*.yaml", dir.path().display())])
         .start()
         .await?;
     let client = tricord.client();
     let now_ns = crate::logs::shippers::now_ns()?.to_string();
     let line = json!({"streams": [{"stream": {"app": "shop"}, "values": [[now_ns, "an error"]]}]});
-    let kind = ("Content-Type", "application/json");
-    client.post("/loki/api/v1/push", &[kind], line.to_string()).await?.success()?;
+    let content_type = ("Content-Type", "application/json");
+    client.post("/loki/api/v1/push", &[content_type], line.to_string()).await?.success()?;
 
-    eventually(LIMIT, || async {
+    eventually(TIMEOUT, || async {
         let found = client.query("errors:lines", None).await?;
         ensure!(found == [("errors:lines{app=\"shop\"}".to_owned(), "1".to_owned())], "{found:?}");
         Ok(())
     })
     .await?;
     // A rule sees the output of the previous rule in the same evaluation.
-    let twice = samples(&client, "now:twice").await?;
+    let twice = recent_samples(&client, "now:twice").await?;
     ensure!(!twice.is_empty(), "no results");
     for (time_ms, value) in twice {
         ensure!((value - time_ms as f64 / 500.0).abs() < 1e-6, "{value} at {time_ms}");
     }
-    let shown = rule(&client, "now:twice").await?;
-    ensure!(shown["health"] == "ok" && shown["query"] == "now:seconds * 2", "{shown}");
+    let status = fetch_rule(&client, "now:twice").await?;
+    ensure!(status["health"] == "ok" && status["query"] == "now:seconds * 2", "{status}");
 
     // An invalid file keeps the previous rules active. A valid file then adds a rule.
     let reload = "tricord_rule_files_last_reload_successful";
     std::fs::write(&file, "groups: [{name: chain, rules: [{record: a, expr: 'up('}]}]")?;
-    eventually(LIMIT, || metric(&client, reload, "0")).await?;
-    ensure!(rule(&client, "now:twice").await?["health"] == "ok", "the former rules are gone");
-    std::fs::write(&file, format!("{CHAIN}  - record: new\n    expr: vector(7)\n"))?;
-    eventually(LIMIT, || metric(&client, reload, "1")).await?;
-    eventually(LIMIT, || async {
-        ensure!(client.value("new", None).await? == 7.0, "another value");
+    eventually(TIMEOUT, || ensure_metric_value(&client, reload, "0")).await?;
+    ensure!(fetch_rule(&client, "now:twice").await?["health"] == "ok", "the previous rules were unloaded");
+    std::fs::write(&file, format!("{CHAINED_RULES}  - record: new\n    expr: vector(7)\n"))?;
+    eventually(TIMEOUT, || ensure_metric_value(&client, reload, "1")).await?;
+    eventually(TIMEOUT, || async {
+        ensure!(client.value("new", None).await? == 7.0, "unexpected value");
         Ok(())
     })
     .await?;
     Ok(())
 }
 
-async fn metric(client: &Client, name: &str, value: &str) -> Result<()> {
+async fn ensure_metric_value(client: &TestClient, name: &str, value: &str) -> Result<()> {
     let metrics = client.get("/metrics", &[]).await?.success()?.text();
     ensure!(metrics.lines().any(|line| line == format!("{name} {value}")), "no {name} {value} in\n{metrics}");
     Ok(())
 }
 
-const ALERTS: &str = r#"
+const ALERT_RULES: &str = r#"
 groups:
 - name: alerts
   interval: 1s
@@ -129,7 +129,7 @@ groups:
 "#;
 
 /// Returns the state of the only alert, or `none`.
-async fn state(client: &Client) -> Result<String> {
+async fn alert_state(client: &TestClient) -> Result<String> {
     let alerts = client.get("/api/v1/alerts", &[]).await?.success()?.json()?;
     match alerts["data"]["alerts"].as_array().map(Vec::as_slice) {
         Some([]) => Ok("none".to_owned()),
@@ -138,44 +138,44 @@ async fn state(client: &Client) -> Result<String> {
     }
 }
 
-async fn becomes(client: &Client, expected: &str) -> Result<()> {
-    eventually(LIMIT, || async {
-        let state = state(client).await?;
-        ensure!(state == expected, "it is {state}, not {expected}");
+async fn wait_for_alert_state(client: &TestClient, expected: &str) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        let state = alert_state(client).await?;
+        ensure!(state == expected, "alert is {state}, expected {expected}");
         Ok(())
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alert_lives_through_a_kill() -> Result<()> {
-    let mut alertmanager = Alertmanager::start().await?;
+async fn alert_state_survives_kill() -> Result<()> {
+    let mut alertmanager = MockAlertmanager::start().await?;
     let dir = tempfile::tempdir()?;
-    let rules = write(dir.path(), "rules.yaml", ALERTS)?;
+    let rules = write_file(dir.path(), "rules.yaml", ALERT_RULES)?;
     let alerting = format!(
         "global: {{external_labels: {{site: south}}}}\nalerting: {{alertmanagers: [{{static_configs: [{{targets: ['{}']}}]}}]}}",
         alertmanager.address
     );
-    let alerting = write(dir.path(), "alerting.yaml", &alerting)?;
+    let alerting = write_file(dir.path(), "alerting.yaml", &alerting)?;
     let flags = [
         format!("--rule-files={}", rules.display()),
         format!("--alerting-config={}", alerting.display()),
         "--rules-resend-delay=1s".to_owned(),
         "--external-url=http://tricord.example/".to_owned(),
     ];
-    let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
-    let known = client.get("/api/v1/alertmanagers", &[]).await?.success()?.json()?;
+    let discovered = client.get("/api/v1/alertmanagers", &[]).await?.success()?.json()?;
     let url = format!("http://{}/api/v2/alerts", alertmanager.address);
-    ensure!(known["data"]["activeAlertmanagers"] == json!([{ "url": url }]), "{known}");
+    ensure!(discovered["data"]["activeAlertmanagers"] == json!([{ "url": url }]), "{discovered}");
 
     client.import("broken 2\n").await?;
-    becomes(&client, "pending").await?;
+    wait_for_alert_state(&client, "pending").await?;
     // The process is killed while the alert is pending. The restart must not reset its `for` timer.
     tricord.kill().await?;
     tricord.restart().await?;
-    becomes(&client, "firing").await?;
-    let fired = alertmanager.next(LIMIT).await?;
+    wait_for_alert_state(&client, "firing").await?;
+    let fired = alertmanager.next_alert(TIMEOUT).await?;
     let labels = json!({"alertname": "Broken", "severity": "critical", "site": "south"});
     ensure!(fired["labels"] == labels && fired["annotations"]["summary"] == "2 broken at south", "{fired}");
     ensure!(
@@ -185,41 +185,45 @@ async fn an_alert_lives_through_a_kill() -> Result<()> {
     tricord.restart().await?;
 
     // No evaluation is missing or duplicated, and the alert keeps its original start time.
-    let from = Instant::now();
-    eventually(LIMIT, || async {
-        let rounds = samples(&client, "tricord_rule_group_completed").await?;
-        let last_s = rounds.last().context("no rounds")?.1;
+    let restarted = Instant::now();
+    eventually(TIMEOUT, || async {
+        let evaluations = recent_samples(&client, "tricord_rule_group_completed").await?;
+        let last_s = evaluations.last().context("no evaluations")?.1;
         ensure!(
-            from.elapsed() > Duration::from_secs(2) && client.value("time()", None).await? - last_s < 2.0
+            restarted.elapsed() > Duration::from_secs(2)
+                && client.value("time()", None).await? - last_s < 2.0
         );
-        for pair in rounds.windows(2) {
-            ensure!(pair[1].0 - pair[0].0 == 1000, "a hole after {pair:?}");
+        for pair in evaluations.windows(2) {
+            ensure!(pair[1].0 - pair[0].0 == 1000, "missing or duplicate evaluation at {pair:?}");
         }
         Ok(())
     })
     .await?;
-    let since = samples(&client, "ALERTS_FOR_STATE").await?;
-    let first = since.first().context("no alert")?.1;
-    ensure!(since.iter().all(|(_, since)| *since == first), "`for` began anew: {since:?}");
-    for pair in since.windows(2) {
-        ensure!(pair[1].0 - pair[0].0 == 1000, "a hole after {pair:?}");
+    let active_since = recent_samples(&client, "ALERTS_FOR_STATE").await?;
+    let first = active_since.first().context("no alert")?.1;
+    ensure!(
+        active_since.iter().all(|(_, active_since)| *active_since == first),
+        "the `for` timer was reset: {active_since:?}"
+    );
+    for pair in active_since.windows(2) {
+        ensure!(pair[1].0 - pair[0].0 == 1000, "missing or duplicate evaluation at {pair:?}");
     }
 
     client.import("broken 0\n").await?;
-    becomes(&client, "none").await?;
-    let resolved = alertmanager.resolved(LIMIT).await?;
+    wait_for_alert_state(&client, "none").await?;
+    let resolved = alertmanager.next_resolved(TIMEOUT).await?;
     ensure!(resolved["labels"] == labels && resolved["startsAt"] == fired["startsAt"], "{resolved} {fired}");
     Ok(())
 }
 
-const YAML: (&str, &str) = ("Content-Type", "application/yaml");
+const YAML_CONTENT_TYPE: (&str, &str) = ("Content-Type", "application/yaml");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_are_changed_over_http_and_files_stay() -> Result<()> {
+async fn api_modifies_rule_groups_but_not_rule_files() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let rules = write(dir.path(), "rules.yaml", CHAIN)?;
+    let rules = write_file(dir.path(), "rules.yaml", CHAINED_RULES)?;
     let tricord =
-        Single::builder(BINARY).flags([format!("--rule-files={}", rules.display())]).start().await?;
+        SingleProcess::builder(BINARY).flags([format!("--rule-files={}", rules.display())]).start().await?;
     let client = tricord.client();
     for (base, name) in [("/prometheus/config/v1/rules", "one"), ("/loki/api/v1/rules", "two")] {
         // Grafana sends this request to detect whether rules are editable.
@@ -227,59 +231,70 @@ async fn groups_are_changed_over_http_and_files_stay() -> Result<()> {
         ensure!(probe.status == 404 && probe.text().contains("group does not exist"), "{}", probe.text());
 
         let group = format!("name: {name}\ninterval: 1s\nrules:\n- {{record: {name}, expr: vector(5)}}\n");
-        let put = client.post(&format!("{base}/by%2Fhand"), &[YAML], group.clone()).await?;
-        ensure!(put.status == 202 && put.json()?["status"] == "success", "{} {}", put.status, put.text());
-        let read = client.get(&format!("{base}/by%2Fhand/{name}"), &[]).await?.success()?.text();
-        ensure!(read.contains("vector(5)"), "{read}");
-        eventually(LIMIT, || async {
-            ensure!(client.value(name, None).await? == 5.0, "another value");
+        let created = client.post(&format!("{base}/by%2Fhand"), &[YAML_CONTENT_TYPE], group.clone()).await?;
+        ensure!(
+            created.status == 202 && created.json()?["status"] == "success",
+            "{} {}",
+            created.status,
+            created.text()
+        );
+        let stored = client.get(&format!("{base}/by%2Fhand/{name}"), &[]).await?.success()?.text();
+        ensure!(stored.contains("vector(5)"), "{stored}");
+        eventually(TIMEOUT, || async {
+            ensure!(client.value(name, None).await? == 5.0, "unexpected value");
             Ok(())
         })
         .await?;
-        let all = client.get(base, &[]).await?.success()?.text();
-        ensure!(all.contains("by/hand:") && all.contains("rules.yaml:"), "{all}");
+        let listing = client.get(base, &[]).await?.success()?.text();
+        ensure!(listing.contains("by/hand:") && listing.contains("rules.yaml:"), "{listing}");
         // Grafana rejects a listing with unknown fields.
-        ensure!(!all.contains("language"), "{all}");
+        ensure!(!listing.contains("language"), "{listing}");
 
-        for (namespace, group, status, why) in [
-            ("by%2Fhand", "name: a\nrules: [{record: a, expr: 'up('}]", 400, "cannot be read"),
-            ("by%2Fhand", CHAIN, 400, "one group alone"),
+        for (namespace, group, status, expected_error) in [
+            ("by%2Fhand", "name: a\nrules: [{record: a, expr: 'up('}]", 400, "invalid expression"),
+            ("by%2Fhand", CHAINED_RULES, 400, "send a single rule group"),
             ("by%2Fhand", "name: a\nsource_tenants: [shop]\nrules: []", 403, "source_tenants"),
             (&rules.display().to_string().replace('/', "%2F"), group.as_str(), 403, "--rule-files"),
         ] {
-            let refused = client.post(&format!("{base}/{namespace}"), &[YAML], group).await?;
-            ensure!(refused.status == status && refused.text().contains(why), "{}", refused.text());
+            let rejected = client.post(&format!("{base}/{namespace}"), &[YAML_CONTENT_TYPE], group).await?;
+            ensure!(
+                rejected.status == status && rejected.text().contains(expected_error),
+                "{}",
+                rejected.text()
+            );
         }
     }
     // The groups are stored in the metadata group, so they survive a restart.
     let mut tricord = tricord;
     tricord.kill().await?;
     tricord.restart().await?;
-    eventually(LIMIT, || async {
-        let shown = rule(&client, "one").await?;
-        ensure!(shown["health"] == "ok", "{shown}");
+    eventually(TIMEOUT, || async {
+        let status = fetch_rule(&client, "one").await?;
+        ensure!(status["health"] == "ok", "{status}");
         Ok(())
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_proxy_goes_on_when_one_dies() -> Result<()> {
+async fn second_proxy_takes_over_groups_of_killed_proxy() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let names = ["g1", "g2", "g3", "g4", "g5", "g6"];
     let group =
         |name: &str| format!("- {{name: {name}, interval: 1s, rules: [{{record: {name}, expr: time()}}]}}\n");
     let text = format!("groups:\n{}", names.map(group).concat());
-    let rules = write(dir.path(), "rules.yaml", &text)?;
+    let rules = write_file(dir.path(), "rules.yaml", &text)?;
     let flags = vec!["--own-telemetry=false".to_owned(), format!("--rule-files={}", rules.display())];
-    let mut cluster = LocalCluster::start(BINARY, &Shape { proxies: 2, flags, ..Shape::default() }).await?;
-    let (first, second) = (cluster.proxy()?, Client::new(&cluster.member("proxy-2")?.http));
+    let mut cluster =
+        LocalCluster::start(BINARY, &ClusterTopology { proxies: 2, flags, ..ClusterTopology::default() })
+            .await?;
+    let (first, second) = (cluster.proxy()?, TestClient::new(&cluster.member("proxy-2")?.http));
     // Each proxy reports the state of all groups, including those that the other proxy evaluates.
     for proxy in [&first, &second] {
-        eventually(LIMIT, || async {
+        eventually(TIMEOUT, || async {
             for name in names {
-                let shown = rule(proxy, name).await?;
-                ensure!(shown["health"] == "ok", "{name}: {shown}");
+                let status = fetch_rule(proxy, name).await?;
+                ensure!(status["health"] == "ok", "{name}: {status}");
             }
             Ok(())
         })
@@ -287,13 +302,16 @@ async fn another_proxy_goes_on_when_one_dies() -> Result<()> {
     }
     cluster.kill("proxy-1").await?;
     let killed_s = second.value("time()", None).await?;
-    eventually(LIMIT, || async {
+    eventually(TIMEOUT, || async {
         for name in names {
             let selector = format!("tricord_rule_group_completed{{rule_group=\"{name}\"}}");
-            let rounds = samples(&second, &selector).await?;
-            ensure!(rounds.last().context("no rounds")?.1 > killed_s, "{name} stands still");
-            for pair in rounds.windows(2) {
-                ensure!(pair[1].0 - pair[0].0 == 1000, "{name}: a hole after {pair:?}");
+            let evaluations = recent_samples(&second, &selector).await?;
+            ensure!(
+                evaluations.last().context("no evaluations")?.1 > killed_s,
+                "{name} has not been evaluated since the kill"
+            );
+            for pair in evaluations.windows(2) {
+                ensure!(pair[1].0 - pair[0].0 == 1000, "{name}: missing or duplicate evaluation at {pair:?}");
             }
         }
         Ok(())

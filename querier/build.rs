@@ -1,7 +1,7 @@
 //! Sets `cfg(jaeger_fixtures)` if the fixtures of Jaeger's storage test suite are present. Without them, the
 //! tests that need them are reported as ignored.
 
-#![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
+#![allow(clippy::print_stdout, reason = "build scripts communicate with Cargo through stdout")]
 
 use std::env;
 use std::path::PathBuf;

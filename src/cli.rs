@@ -28,28 +28,28 @@ use tricord_model::{ByteSize, HumanDuration};
 use tricord_telemetry::LogFormat;
 
 use crate::config::{CliOverrides, settings, web_config};
-use crate::server::process::Process;
-use crate::server::{self, Role};
+use crate::server::process::ProcessContext;
+use crate::server::{self, ProcessRole};
 
 const EXAMPLES: &str = "\
 Examples:
-  tricord                                   everything in one process, data in ./tricord-data
+  tricord                                   run all roles in one process, with data in ./tricord-data
   tricord --data-dir /srv/tricord --retention 90d
-  tricord --config tricord.yaml             the same settings from a file (see `tricord config`)
-  TRICORD_LOG=debug tricord                 every setting is also a variable
+  tricord --config tricord.yaml             read settings from a file (see `tricord config`)
+  TRICORD_LOG=debug tricord                 every setting also has an environment variable
 
-  tricord local-cluster --data-nodes 3      a whole cluster of processes on this machine
-  tricord query 'up'                        ask a running tricord
-  tricord logs --follow                     watch the lines that it gets
+  tricord local-cluster --data-nodes 3      run a multi-process cluster on this machine
+  tricord query 'up'                        query a running server
+  tricord logs --follow                     tail the logs that the server receives
 
-A cluster by hand, one process per line:
+Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
   tricord querier  --data-dir q1 --rpc-listen 127.0.0.1:17311 --http-listen 127.0.0.1:17310 --metadata 127.0.0.1:17301
   tricord cluster init --metadata 127.0.0.1:17301 --replicas 1 --min-insync 1
   tricord ingester --http-listen 127.0.0.1:17320 --metadata 127.0.0.1:17301
   tricord proxy    --http-listen 127.0.0.1:17330 --metadata 127.0.0.1:17301
 
-Then send something and ask for it:
+Write a sample to the default single process and query it:
   echo 'hello{from=\"me\"} 42' | curl --data-binary @- http://127.0.0.1:7300/api/v1/import/prometheus
   curl 'http://127.0.0.1:7300/api/v1/query?query=hello'";
 
@@ -60,33 +60,33 @@ Then send something and ask for it:
 pub(crate) struct Cli {
     /// The subcommand. If absent, all roles run in one process.
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<CliCommand>,
 }
 
 /// The subcommands of `tricord`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum CliCommand {
     /// Runs all roles in one process (the default)
-    All(Parent),
+    All(ParentArguments),
     /// Runs a stateless ingester, which accepts writes and forwards them to the data nodes
-    Ingester(Parent),
+    Ingester(ParentArguments),
     /// Runs a data node, which stores shards and executes query fragments
-    Querier(Parent),
+    Querier(ParentArguments),
     /// Runs a stateless query proxy, which plans queries and merges the results from the data nodes
-    Proxy(Parent),
+    Proxy(ParentArguments),
     /// Runs a member of the metadata group, which tracks the data nodes and the shard map
-    Metadata(Parent),
-    LocalCluster(local_cluster::Arguments),
-    Cluster(cluster::Arguments),
-    Tenant(tenant::Arguments),
-    Query(query::Arguments),
-    Logs(logs::Arguments),
-    Check(check::Arguments),
-    CheckLogRules(check_log_rules::Arguments),
-    CheckWebConfig(check_web_config::Arguments),
-    Rules(rules::Arguments),
+    Metadata(ParentArguments),
+    LocalCluster(local_cluster::LocalClusterArguments),
+    Cluster(cluster::ClusterArguments),
+    Tenant(tenant::TenantArguments),
+    Query(query::QueryArguments),
+    Logs(logs::LogsArguments),
+    Check(check::CheckArguments),
+    CheckLogRules(check_log_rules::CheckLogRulesArguments),
+    CheckWebConfig(check_web_config::CheckWebConfigArguments),
+    Rules(rules::RulesArguments),
     #[command(hide = true)]
-    Generate(generate::Arguments),
+    Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
     Config {
         /// Print the configuration reference as Markdown instead
@@ -98,7 +98,7 @@ pub(crate) enum Command {
 // Set by `local-cluster` so that its child processes exit with it, even if it is killed. Not a doc comment:
 // that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Default, Args)]
-pub(crate) struct Parent {
+pub(crate) struct ParentArguments {
     #[arg(long = "parent-pid", hide = true)]
     pub(crate) pid: Option<i32>,
 }
@@ -108,7 +108,7 @@ pub(crate) struct Parent {
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TimeoutArguments {
     /// Timeout for requests to the metadata group
-    #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = seconds)]
+    #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 }
 
@@ -117,12 +117,12 @@ pub fn run() -> ExitCode {
     os::disable_huge_pages();
     os::raise_open_file_limit();
     // Needed by HTTPS clients. Fails only if a provider is already installed.
-    let _ = tricord_auth::crypto().install_default();
+    let _ = tricord_auth::crypto_provider().install_default();
     let mut command = command();
     let matches = command.get_matches_mut();
-    let overrides = match CliOverrides::read(&command, &matches) {
+    let overrides = match CliOverrides::from_matches(&command, &matches) {
         Ok(overrides) => overrides,
-        Err(why) => command.error(ErrorKind::UnknownArgument, why).exit(),
+        Err(message) => command.error(ErrorKind::UnknownArgument, message).exit(),
     };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run_blocking(cli, &overrides) {
@@ -135,36 +135,38 @@ pub fn run() -> ExitCode {
 }
 
 fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")?;
     // Blocking tasks that outlive the shutdown, such as the scan of a canceled query, must not keep the
     // process alive.
-    let result =
-        runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), overrides));
+    let result = runtime
+        .block_on(dispatch(cli.command.unwrap_or(CliCommand::All(ParentArguments::default())), overrides));
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
 
-async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode> {
+async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitCode> {
     match command {
-        Command::Check(arguments) => return Ok(check::run(&arguments).await),
-        Command::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
-        Command::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
-        Command::Rules(arguments) => return rules::run(&arguments, overrides).await,
-        Command::Generate(arguments) => generate::run(&arguments)?,
-        Command::Query(arguments) => {
+        CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
+        CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
+        CliCommand::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
+        CliCommand::Rules(arguments) => return rules::run(&arguments, overrides).await,
+        CliCommand::Generate(arguments) => generate::run(&arguments)?,
+        CliCommand::Query(arguments) => {
             init_command_logging()?;
             query::run(&arguments, overrides).await?;
         }
-        Command::Logs(arguments) => {
+        CliCommand::Logs(arguments) => {
             init_command_logging()?;
             logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
         }
-        Command::Config { page: true } => table::print(&settings::reference_doc())?,
-        Command::Config { page: false } => {
+        CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
+        CliCommand::Config { page: false } => {
             let mut settings = overrides.load_settings()?;
             tricord_telemetry::init_logging(settings.log_format, &settings.log, None)?;
-            warn_of_unknown_variables();
+            warn_about_unknown_variables();
             if settings.redact_passwords() {
                 tracing::warn!(
                     "passwords in URLs are redacted; restore them before you use this output as a settings file"
@@ -172,28 +174,28 @@ async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode
             }
             table::print(&settings.to_yaml()?)?;
         }
-        Command::Cluster(arguments) => {
+        CliCommand::Cluster(arguments) => {
             init_command_logging()?;
             let settings = overrides.load_settings()?;
-            web_config::open_peers(&settings.rpc_tls)?;
+            web_config::load_rpc_tls(&settings.rpc_tls)?;
             cluster::run(arguments.command, &settings).await?;
         }
-        Command::Tenant(arguments) => {
+        CliCommand::Tenant(arguments) => {
             init_command_logging()?;
             let settings = overrides.load_settings()?;
-            web_config::open_peers(&settings.rpc_tls)?;
+            web_config::load_rpc_tls(&settings.rpc_tls)?;
             tenant::run(arguments.command, &settings).await?;
         }
-        Command::LocalCluster(arguments) => {
+        CliCommand::LocalCluster(arguments) => {
             os::exit_with_parent(arguments.parent.pid)?;
             tricord_telemetry::init_logging(LogFormat::Text, "info", None)?;
             local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
         }
-        Command::All(parent) => run_role(Role::All, parent, overrides).await?,
-        Command::Ingester(parent) => run_role(Role::Ingester, parent, overrides).await?,
-        Command::Querier(parent) => run_role(Role::Querier, parent, overrides).await?,
-        Command::Proxy(parent) => run_role(Role::Proxy, parent, overrides).await?,
-        Command::Metadata(parent) => run_role(Role::Metadata, parent, overrides).await?,
+        CliCommand::All(parent) => run_role(ProcessRole::All, parent, overrides).await?,
+        CliCommand::Ingester(parent) => run_role(ProcessRole::Ingester, parent, overrides).await?,
+        CliCommand::Querier(parent) => run_role(ProcessRole::Querier, parent, overrides).await?,
+        CliCommand::Proxy(parent) => run_role(ProcessRole::Proxy, parent, overrides).await?,
+        CliCommand::Metadata(parent) => run_role(ProcessRole::Metadata, parent, overrides).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -203,23 +205,23 @@ fn init_command_logging() -> Result<()> {
     Ok(tricord_telemetry::init_logging(LogFormat::Text, "warn", None)?)
 }
 
-async fn run_role(role: Role, parent: Parent, overrides: &CliOverrides) -> Result<()> {
+async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOverrides) -> Result<()> {
     os::exit_with_parent(parent.pid)?;
-    let process = Process::new(overrides.load_settings()?);
+    let process = ProcessContext::new(overrides.load_settings()?);
     let settings = &process.settings;
-    let collected = settings.own_telemetry.then(|| process.collected.clone());
-    tricord_telemetry::init_logging(settings.log_format, &settings.log, collected)?;
-    warn_of_unknown_variables();
+    let telemetry_buffers = settings.own_telemetry.then(|| process.telemetry_buffers.clone());
+    tricord_telemetry::init_logging(settings.log_format, &settings.log, telemetry_buffers)?;
+    warn_about_unknown_variables();
     let shutdown = os::shutdown_on_signals()?;
     server::run(role, process, shutdown).await
 }
 
-fn warn_of_unknown_variables() {
+fn warn_about_unknown_variables() {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for variable in settings::unknown_variables(names) {
         tracing::warn!(
             variable,
-            "no setting has this variable, so it has no effect; `tricord --help` lists all"
+            "environment variable matches no setting and has no effect; see `tricord --help` for valid names"
         );
     }
 }
@@ -230,16 +232,18 @@ pub(crate) fn command() -> clap::Command {
 }
 
 /// Parses a duration. A plain number means seconds.
-pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    let read = text.parse().map(HumanDuration::from_secs).or_else(|_| text.parse::<HumanDuration>());
-    read.map(Duration::from).map_err(|error| error.to_string())
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let parsed = text.parse().map(HumanDuration::from_secs).or_else(|_| text.parse::<HumanDuration>());
+    parsed.map(Duration::from).map_err(|error| error.to_string())
 }
 
 /// Returns a parser for byte sizes that rejects values below `minimum`.
-pub(crate) fn at_least(least: ByteSize) -> impl Fn(&str) -> Result<ByteSize, String> + Clone {
+pub(crate) fn min_size_parser(minimum: ByteSize) -> impl Fn(&str) -> Result<ByteSize, String> + Clone {
     move |text| match text.parse::<ByteSize>() {
-        Ok(size) if size >= least => Ok(size),
-        Ok(_) => Err(format!("{text} is not in {}..: give {least} or more", least.as_u64())),
+        Ok(size) if size >= minimum => Ok(size),
+        Ok(_) => {
+            Err(format!("{text} is below the minimum of {} bytes; use {minimum} or more", minimum.as_u64()))
+        }
         Err(error) => Err(error.to_string()),
     }
 }

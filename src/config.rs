@@ -11,9 +11,9 @@ pub(crate) mod settings;
 mod trace_rules;
 pub(crate) mod web_config;
 
-pub use self::file::{Content, RulesFile};
+pub use self::file::{FileContent, WatchedFile};
 pub use self::log_rules::LogRulesFile;
 pub(crate) use self::overrides::CliOverrides;
-pub use self::settings::{Settings, Sources, load};
+pub use self::settings::{Settings, SettingsSources, load};
 pub use self::trace_rules::TraceRulesFile;
 pub use self::web_config::{AccessFile, WebConfigFile};

@@ -28,38 +28,39 @@ use tonic::service::Routes;
 use tricord_auth::Authenticator;
 use tricord_http_server::{bind, serve_grpc};
 use tricord_ingester::{Ingester, SyslogAddress, SyslogListener};
-use tricord_metadata_client::{Cluster, NodeAddress};
+use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::Proxy;
-use tricord_querier::{Door, Querier};
+use tricord_querier::{Querier, StartupGate};
 use tricord_runtime::Shutdown;
 use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
 
-use self::process::Process;
-pub(crate) use self::role::Role;
+use self::process::ProcessContext;
+pub(crate) use self::role::ProcessRole;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
 /// replay.
-struct Sockets {
+struct BoundListeners {
     http: TcpListener,
     rpc: Option<TcpListener>,
-    otlp: Option<tricord_ingester::Listeners>,
+    otlp: Option<tricord_ingester::IngesterListeners>,
 }
 
-impl Sockets {
-    async fn bind(role: Role, settings: &Settings, web: &Authenticator) -> Result<Self> {
+impl BoundListeners {
+    async fn bind(role: ProcessRole, settings: &Settings, web: &Authenticator) -> Result<Self> {
         let http = bind(&settings.http_listen, "--http-listen").await?;
-        let rpc = if role.stores() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
+        let rpc =
+            if role.is_stateful() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
         let otlp = if role.has_ingester() {
             let mut syslog = Vec::new();
-            for of in SyslogAddress::read_all(&settings.syslog_listen)? {
-                syslog.push(SyslogListener::bind(of).await?);
+            for syslog_address in SyslogAddress::parse_list(&settings.syslog_listen)? {
+                syslog.push(SyslogListener::bind(syslog_address).await?);
             }
-            Some(tricord_ingester::Listeners {
+            Some(tricord_ingester::IngesterListeners {
                 otlp_grpc: bind(&settings.otlp_grpc_listen, "--otlp-grpc-listen").await?,
                 otlp_http: bind(&settings.otlp_http_listen, "--otlp-http-listen").await?,
                 syslog,
-                web: web.plain(),
+                web: web.without_path_normalizer(),
             })
         } else {
             None
@@ -68,33 +69,33 @@ impl Sockets {
     }
 
     /// Logs a warning for unauthenticated ports that are reachable from other machines.
-    fn warn_of_open(&self, asks_who: bool, knows_peers: bool) -> Result<()> {
-        let is_far =
+    fn warn_if_unauthenticated(&self, requires_auth: bool, has_rpc_tls: bool) -> Result<()> {
+        let is_exposed =
             |listener: &TcpListener| listener.local_addr().map(|address| !address.ip().is_loopback());
-        if !asks_who {
-            let mut open = Vec::new();
-            let otlp = self.otlp.iter().flat_map(|of| {
-                [("--otlp-grpc-listen", &of.otlp_grpc), ("--otlp-http-listen", &of.otlp_http)]
+        if !requires_auth {
+            let mut exposed = Vec::new();
+            let otlp = self.otlp.iter().flat_map(|listeners| {
+                [("--otlp-grpc-listen", &listeners.otlp_grpc), ("--otlp-http-listen", &listeners.otlp_http)]
             });
             for (flag, listener) in [("--http-listen", &self.http)].into_iter().chain(otlp) {
-                if is_far(listener)? {
-                    open.push(format!("{flag} {}", listener.local_addr()?));
+                if is_exposed(listener)? {
+                    exposed.push(format!("{flag} {}", listener.local_addr()?));
                 }
             }
-            if !open.is_empty() {
+            if !exposed.is_empty() {
                 tracing::warn!(
-                    "anybody who reaches {} can read, write and delete all data: say with --web-config who may, or let \
-                     nobody else into that network",
-                    open.join(", ")
+                    "unauthenticated clients that can reach {} can read, write and delete all data; set \
+                     --web-config or restrict network access",
+                    exposed.join(", ")
                 );
             }
         }
-        if let Some(rpc) = self.rpc.as_ref().filter(|_| !knows_peers)
-            && is_far(rpc)?
+        if let Some(rpc) = self.rpc.as_ref().filter(|_| !has_rpc_tls)
+            && is_exposed(rpc)?
         {
             tracing::warn!(
-                "calls between roles are not encrypted, and nobody is asked who he is: say so with --rpc-tls, or let only \
-                 Tricord's own processes reach --rpc-listen {}",
+                "internal RPC is unencrypted and unauthenticated; set --rpc-tls, or allow only Tricord \
+                 processes to reach --rpc-listen {}",
                 rpc.local_addr()?
             );
         }
@@ -103,20 +104,24 @@ impl Sockets {
 
     /// Returns the address that other processes use: the advertised host with the ports that were actually
     /// bound.
-    fn address(&self, role: Role, settings: &Settings) -> Result<NodeAddress> {
+    fn advertised_address(&self, role: ProcessRole, settings: &Settings) -> Result<NodeAddress> {
         let http = self.http.local_addr()?;
         let listen = match &self.rpc {
             Some(rpc) => rpc.local_addr()?,
             None => http,
         };
         let rpc = match settings.advertise.as_str() {
-            "" if listen.ip().is_unspecified() && matches!(role, Role::Querier | Role::Metadata) => bail!(
-                "others cannot reach {listen}: say with --advertise HOST:PORT under which address they can reach \
-                 --rpc-listen"
-            ),
+            "" if listen.ip().is_unspecified()
+                && matches!(role, ProcessRole::Querier | ProcessRole::Metadata) =>
+            {
+                bail!(
+                    "cannot advertise the wildcard address {listen}; set --advertise HOST:PORT to the \
+                 address at which other processes reach --rpc-listen"
+                )
+            }
             "" if listen.ip().is_unspecified() => format!("127.0.0.1:{}", listen.port()),
             "" => listen.to_string(),
-            given => given.to_owned(),
+            advertised => advertised.to_owned(),
         };
         let host = rpc.rsplit_once(':').map_or(rpc.as_str(), |(host, _)| host);
         Ok(NodeAddress {
@@ -130,11 +135,11 @@ impl Sockets {
 }
 
 /// Runs a role, or all of them, until shutdown.
-pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) -> Result<()> {
-    if role == Role::All && !process.settings.metadata.is_empty() {
+pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown: Shutdown) -> Result<()> {
+    if role == ProcessRole::All && !process.settings.metadata.is_empty() {
         bail!(
-            "all roles in one process have a metadata member of their own: leave --metadata out, or start a role of \
-             that cluster (tricord querier, ingester or proxy)"
+            "a single process with all roles runs its own metadata member; omit --metadata, or start \
+             one role to join that cluster (tricord querier, ingester or proxy)"
         );
     }
     let log_rules = match role.has_ingester() {
@@ -142,44 +147,47 @@ pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) ->
         false => None,
     };
     let trace_rules = match role {
-        Role::All | Role::Querier | Role::Proxy => TraceRulesFile::open(&process.settings.trace_rules)?,
-        Role::Ingester | Role::Metadata => None,
+        ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy => {
+            TraceRulesFile::open(&process.settings.trace_rules)?
+        }
+        ProcessRole::Ingester | ProcessRole::Metadata => None,
     };
-    let rules = match role {
-        Role::All | Role::Proxy => Some(ruler::open(&process.settings)?),
-        Role::Ingester | Role::Querier | Role::Metadata => None,
+    let ruler_files = match role {
+        ProcessRole::All | ProcessRole::Proxy => Some(ruler::load_files(&process.settings)?),
+        ProcessRole::Ingester | ProcessRole::Querier | ProcessRole::Metadata => None,
     };
-    let _lock = if role.stores() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
+    let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
-    let peers = web_config::open_peers(&process.settings.rpc_tls)?;
-    let sockets = Sockets::bind(role, &process.settings, &process.web).await?;
-    let asks_who = access.is_some() || web_config.as_ref().is_some_and(|file| file.rules.asks_who());
-    sockets.warn_of_open(asks_who, peers.is_some())?;
+    let rpc_tls = web_config::load_rpc_tls(&process.settings.rpc_tls)?;
+    let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
+    let requires_auth =
+        access.is_some() || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication());
+    listeners.warn_if_unauthenticated(requires_auth, rpc_tls.is_some())?;
     // Apply TLS and authentication before any port serves requests.
     if let Some(file) = web_config {
-        auth::follow_web_config(file, &mut process);
+        auth::watch_web_config(file, &mut process);
     }
-    if let Some(file) = peers {
-        auth::follow_peers(file, &mut process);
+    if let Some(file) = rpc_tls {
+        auth::watch_rpc_tls(file, &mut process);
     }
     if let Some(file) = access {
-        auth::follow_access(file, &mut process);
+        auth::watch_access(file, &mut process);
     }
-    let address = sockets.address(role, &process.settings)?;
+    let address = listeners.advertised_address(role, &process.settings)?;
     if process.settings.zone.is_empty() && std::env::var_os("TRICORD_ZONE").is_some() {
         tracing::warn!(
-            "TRICORD_ZONE is empty: copies of the same data may lie in one zone. Kubernetes tells pods their zone from version \
-             1.35 on; before, use the overlay `zones`"
+            "TRICORD_ZONE is empty, so replicas of a shard may be placed in the same zone; Kubernetes \
+             exposes the zone to pods since version 1.35, so use the `zones` overlay on older versions"
         );
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
-    let Sockets { http, rpc, otlp } = sockets;
+    let BoundListeners { http, rpc, otlp } = listeners;
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
-        started = start(role, &mut process, &address, rpc, otlp, (log_rules, trace_rules, rules)) => started,
-        () = shutdown.cancelled() => Err(anyhow::anyhow!("stopped while starting")),
+        started = start_roles(role, &mut process, &address, rpc, otlp, (log_rules, trace_rules, ruler_files)) => started,
+        () = shutdown.cancelled() => Err(anyhow::anyhow!("interrupted during startup")),
     };
     if let Err(error) = started {
         shutdown.trigger();
@@ -189,121 +197,135 @@ pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) ->
     process.run(shutdown).await
 }
 
-async fn start(
-    role: Role,
-    process: &mut Process,
+async fn start_roles(
+    role: ProcessRole,
+    process: &mut ProcessContext,
     address: &NodeAddress,
     rpc: Option<TcpListener>,
-    otlp: Option<tricord_ingester::Listeners>,
-    (log_rules, trace_rules, rules): (Option<LogRulesFile>, Option<TraceRulesFile>, Option<ruler::Opened>),
+    otlp: Option<tricord_ingester::IngesterListeners>,
+    (log_rules, trace_rules, ruler_files): (
+        Option<LogRulesFile>,
+        Option<TraceRulesFile>,
+        Option<ruler::RulerFiles>,
+    ),
 ) -> Result<()> {
-    let trace_rules = trace_rules.map(|file| trace_sampling::follow(file, process));
+    let trace_rules = trace_rules.map(|file| trace_sampling::watch_rules(file, process));
     let mut grpc = Routes::default();
     let cluster = match role {
-        Role::All | Role::Metadata => {
+        ProcessRole::All | ProcessRole::Metadata => {
             let member = start_metadata(role, process, address).await?;
             grpc = grpc.add_service(MetadataServer::service(member.clone()));
-            Cluster::local(member)?
+            ClusterHandle::local(member)?
         }
         _ if process.settings.metadata.is_empty() => {
-            bail!("this role needs a cluster: give its metadata members with --metadata HOST:PORT,…")
+            bail!(
+                "this role requires a cluster; set --metadata HOST:PORT,… to the addresses of its \
+                 metadata members"
+            )
         }
-        _ => Cluster::connect(&process.settings.metadata)?,
+        _ => ClusterHandle::connect(&process.settings.metadata)?,
     };
     cluster.register_metrics(&mut process.metrics.registry());
-    credentials::follow(process, &cluster);
-    if !matches!(role, Role::All | Role::Metadata) {
-        let reached = cluster.clone();
-        process.health.check("metadata", move || reached.reached());
+    credentials::watch_tokens(process, &cluster);
+    if !matches!(role, ProcessRole::All | ProcessRole::Metadata) {
+        let checked_cluster = cluster.clone();
+        process.health.add_check("metadata", move || checked_cluster.check_connectivity());
     }
-    let door = Door::default();
-    if matches!(role, Role::All | Role::Querier) {
-        grpc = grpc.add_service(DataNodeServer::service(door.service()));
+    let service_slot = StartupGate::default();
+    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+        grpc = grpc.add_service(DataNodeServer::service(service_slot.service()));
     }
     // Serve RPCs now. Metadata members may wait for `cluster init`, and a data node may wait for a metadata
     // group that is recovered from the node's shard map. Both need this listener to make progress.
     serve_rpc(process, rpc, grpc);
     let (mut local, mut replay_check) = (None, None);
-    if matches!(role, Role::All | Role::Querier) {
-        let querier = start_querier(role, process, &door, &cluster, address).await?;
+    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+        let querier = start_querier(role, process, &service_slot, &cluster, address).await?;
         local = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
         // A duration of zero disables sampling, just as it disables retention.
-        let full_for = process.settings.traces_full_retention;
-        if let Some(rules) = trace_rules.as_ref().filter(|_| full_for.as_millis() > 0) {
-            querier.sample_traces(rules.clone(), full_for);
+        let full_retention = process.settings.traces_full_retention;
+        if let Some(rules) = trace_rules.as_ref().filter(|_| full_retention.as_millis() > 0) {
+            querier.sample_traces(rules.clone(), full_retention);
         }
         process.on_close("data node", async move { Ok(querier.stop().await?) });
     }
     let mut routes = Router::new();
     let ingester = match role.has_ingester() {
         true => start_ingester(process, &cluster, otlp, log_rules, &mut routes),
-        false => self_monitoring::own_ingester(process, cluster.clone()),
+        false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
-    if matches!(role, Role::All | Role::Proxy) {
+    if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(process, &cluster)?;
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
         }
         local.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
-        let queries = match rules {
+        let query_routes = match ruler_files {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
         };
-        routes = routes.merge(queries).merge(trace_sampling::routes(trace_rules));
+        routes = routes.merge(query_routes).merge(trace_sampling::routes(trace_rules));
     }
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
-    process.open(role, routes);
-    if role == Role::All {
+    process.set_routes(role, routes);
+    if role == ProcessRole::All {
         print_banner(process, &cluster, address).await;
     }
     Ok(())
 }
 
-fn serve_rpc(process: &mut Process, listener: Option<TcpListener>, routes: Routes) {
+fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes: Routes) {
     let Some(listener) = listener else { return };
-    let (back, peers) = (process.back.clone(), process.peers.clone());
-    process.on_back(async move { Ok(serve_grpc(listener, routes, back, peers).await?) });
+    let (shutdown, peers) = (process.backend_shutdown.clone(), process.peer_auth.clone());
+    process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peers).await?) });
 }
 
-async fn start_metadata(role: Role, process: &Process, address: &NodeAddress) -> Result<Arc<dyn Metadata>> {
-    let config = process.settings.metadata_config(role == Role::All, &address.rpc);
-    let deps = tricord_metadata::Deps::new(process.metrics.clone());
-    let member = tricord_metadata::start(config, deps, process.back.clone()).await.context("metadata")?;
-    let checked = member.clone();
-    process.health.check("metadata", move || checked.readiness());
+async fn start_metadata(
+    role: ProcessRole,
+    process: &ProcessContext,
+    address: &NodeAddress,
+) -> Result<Arc<dyn Metadata>> {
+    let config = process.settings.metadata_config(role == ProcessRole::All, &address.rpc);
+    let deps = tricord_metadata::MemberDeps::new(process.metrics.clone());
+    let member =
+        tricord_metadata::start(config, deps, process.backend_shutdown.clone()).await.context("metadata")?;
+    let checked_member = member.clone();
+    process.health.add_check("metadata", move || checked_member.readiness());
     Ok(member)
 }
 
 async fn start_querier(
-    role: Role,
-    process: &Process,
-    door: &Door,
-    cluster: &Cluster,
+    role: ProcessRole,
+    process: &ProcessContext,
+    service_slot: &StartupGate,
+    cluster: &ClusterHandle,
     address: &NodeAddress,
 ) -> Result<Querier> {
     let config = process.settings.querier_config();
-    let deps = tricord_querier::Deps {
+    let deps = tricord_querier::QuerierDeps {
         cluster: cluster.clone(),
         metrics: process.metrics.clone(),
         memory: process.memory.clone(),
         health: process.health.clone(),
         address: address.clone(),
-        is_single_process: role == Role::All,
+        is_single_process: role == ProcessRole::All,
         scheduler: process.scheduler.clone(),
     };
-    tricord_querier::start_behind(door, config, deps, process.back.clone()).await.context("data node")
+    tricord_querier::start_with_gate(service_slot, config, deps, process.backend_shutdown.clone())
+        .await
+        .context("data node")
 }
 
 fn start_ingester(
-    process: &mut Process,
-    cluster: &Cluster,
-    listeners: Option<tricord_ingester::Listeners>,
+    process: &mut ProcessContext,
+    cluster: &ClusterHandle,
+    listeners: Option<tricord_ingester::IngesterListeners>,
     log_rules: Option<LogRulesFile>,
     routes: &mut Router,
 ) -> Arc<Ingester> {
-    let deps = tricord_ingester::Deps {
+    let deps = tricord_ingester::IngesterDeps {
         cluster: cluster.clone(),
         metrics: process.metrics.clone(),
         memory: process.memory.clone(),
@@ -313,44 +335,49 @@ fn start_ingester(
     // Apply the log rules before any listener starts, so that no record bypasses them.
     if let Some(file) = log_rules {
         let ingester = ingester.clone();
-        file.follow(process, "tricord_ingester_log_rules_last_reload_successful", move |rules| {
+        file.watch(process, "tricord_ingester_log_rules_last_reload_successful", move |rules| {
             ingester.set_log_rules(rules);
         });
     }
     *routes = std::mem::take(routes).merge(tricord_ingester::router(ingester.clone()));
-    let placed = cluster.clone();
-    process.health.check("shard map", move || match placed.map().is_placed() {
+    let checked_cluster = cluster.clone();
+    process.health.add_check("shard map", move || match checked_cluster.map().is_placed() {
         true => Ok(()),
         false => {
-            Err("every shard needs a primary: does the cluster exist (`tricord cluster init`), and are its data nodes up?".to_owned())
+            Err("not every shard has a primary; check that the cluster exists (`tricord cluster init`) \
+                 and that its data nodes are running"
+                .to_owned())
         }
     });
     if let Some(listeners) = listeners {
-        let (served, metrics, front) = (ingester.clone(), process.metrics.clone(), process.front.clone());
-        process.on_front(async move { Ok(tricord_ingester::run(served, listeners, &metrics, front).await?) });
+        let (server, metrics, shutdown) =
+            (ingester.clone(), process.metrics.clone(), process.frontend_shutdown.clone());
+        process.spawn_frontend(async move {
+            Ok(tricord_ingester::run(server, listeners, &metrics, shutdown).await?)
+        });
     }
     ingester
 }
 
-fn start_proxy(process: &Process, cluster: &Cluster) -> Result<Proxy> {
+fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
     let (metrics, memory) = (process.metrics.clone(), process.memory.clone());
-    let deps = tricord_proxy::Deps {
+    let deps = tricord_proxy::ProxyDeps {
         cluster: cluster.clone(),
         metrics,
         memory,
         scheduler: process.scheduler.clone(),
     };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
-    let checked = proxy.clone();
-    process.health.check("proxy", move || checked.ready());
+    let checked_proxy = proxy.clone();
+    process.health.add_check("proxy", move || checked_proxy.ready());
     Ok(proxy)
 }
 
 /// Prints the startup banner after all shards have a primary.
-async fn print_banner(process: &Process, cluster: &Cluster, address: &NodeAddress) {
+async fn print_banner(process: &ProcessContext, cluster: &ClusterHandle, address: &NodeAddress) {
     if let Err(error) = cluster.wait_ready(Duration::from_secs(30)).await {
-        tracing::warn!(%error, "shards have no primary yet; see /health/ready");
+        tracing::warn!(%error, "some shards have no primary yet; see /health/ready");
     }
     let settings = &process.settings;
     banner::print(
@@ -358,7 +385,7 @@ async fn print_banner(process: &Process, cluster: &Cluster, address: &NodeAddres
         &address.http,
         &settings.otlp_grpc_listen,
         &settings.otlp_http_listen,
-        if process.web.has_tls() { "https" } else { "http" },
-        process.web.has_passwords(),
+        if process.client_auth.has_tls() { "https" } else { "http" },
+        process.client_auth.has_basic_auth(),
     );
 }

@@ -7,9 +7,9 @@ use anyhow::Result;
 use futures::StreamExt;
 
 use crate::location::{self, BackupLocation};
-use crate::manifest::{self, Manifest, PartFile};
+use crate::manifest::{self, BackupManifest, PartFile};
 use crate::parts::{self, MAX_CONCURRENT_TRANSFERS};
-use crate::progress::{Phase, Progress, Reporter};
+use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::repository;
 
 /// The result of [`check_backups`].
@@ -45,14 +45,15 @@ pub struct BackupFinding {
 }
 
 /// Returns whether `target` is a URL, or a directory with backups, including unfinished ones.
-pub async fn is_backup(named: &Path) -> bool {
-    if location::is_url(named) {
+pub async fn is_backup(target: &Path) -> bool {
+    if location::is_url(target) {
         return true;
     }
-    let of_backup =
-        |name: &String| name == manifest::FILE || manifest::is_part(name) || manifest::is_name(name);
-    match BackupLocation::open(named, []) {
-        Ok(location) => location.names().await.is_ok_and(|names| names.iter().any(of_backup)),
+    let is_backup_entry = |name: &String| {
+        name == manifest::FILE_NAME || manifest::is_part_name(name) || manifest::is_backup_name(name)
+    };
+    match BackupLocation::open(target, []) {
+        Ok(location) => location.list_names().await.is_ok_and(|names| names.iter().any(is_backup_entry)),
         Err(_) => false,
     }
 }
@@ -62,9 +63,9 @@ struct CheckState {
     location: BackupLocation,
     findings: Vec<BackupFinding>,
     /// The size of each file that was read.
-    read: HashMap<String, u64>,
+    file_sizes: HashMap<String, u64>,
     /// The error of each corrupt file, and the backups and shards that need the file.
-    damaged: BTreeMap<String, (String, Vec<(String, u32)>)>,
+    corrupt_files: BTreeMap<String, (String, Vec<(String, u32)>)>,
 }
 
 /// Verifies `target`, which is either one backup or a location with several. Files that several backups share
@@ -72,19 +73,23 @@ struct CheckState {
 ///
 /// # Errors
 /// If there is no finished backup, or the manifest of the only backup is unusable.
-pub async fn check_backups(named: &BackupLocation, reporter: Reporter) -> Result<CheckSummary> {
-    repository::with_files_pinned(named, check_pinned(named, reporter)).await
+pub async fn check_backups(target: &BackupLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
+    repository::with_files_pinned(target, check_pinned(target, reporter)).await
 }
 
-async fn check_pinned(named: &BackupLocation, reporter: Reporter) -> Result<CheckSummary> {
-    let (location, names) = repository::named_by(named).await?;
-    let mut state =
-        CheckState { location, findings: Vec::new(), read: HashMap::new(), damaged: BTreeMap::new() };
+async fn check_pinned(target: &BackupLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
+    let (location, names) = repository::resolve_backups(target).await?;
+    let mut state = CheckState {
+        location,
+        findings: Vec::new(),
+        file_sizes: HashMap::new(),
+        corrupt_files: BTreeMap::new(),
+    };
     let mut newest = None;
     for name in names.iter().rev() {
         let manifest = match names.len() {
-            1 => Manifest::read(&state.location, name).await,
-            _ => match Manifest::find(&state.location, name).await.transpose() {
+            1 => BackupManifest::read(&state.location, name).await,
+            _ => match BackupManifest::find(&state.location, name).await.transpose() {
                 Some(manifest) => manifest,
                 // A concurrent backup with `--keep` has deleted this backup.
                 None => continue,
@@ -92,95 +97,108 @@ async fn check_pinned(named: &BackupLocation, reporter: Reporter) -> Result<Chec
         };
         match manifest {
             Ok(manifest) => {
-                state.read(&manifest, reporter).await;
+                state.verify_backup(&manifest, reporter).await;
                 newest.get_or_insert((manifest.copies.len(), manifest.created));
             }
             Err(error) if names.len() == 1 => return Err(error),
             Err(error) => state.findings.push(BackupFinding {
-                file: state.location.shown_file(&Manifest::file_of(name)),
+                file: state.location.display_file(&BackupManifest::path_for(name)),
                 problem: format!("{error:#}"),
                 shard: None,
                 lost: format!("backup {name} cannot be restored"),
-                advice: "use another backup and remove this file, or get a copy of it from elsewhere: until then --keep removes \
-                         nothing here"
+                advice: "use another backup and delete this file, or replace the file with an intact copy; \
+                     until then, --keep deletes nothing in this location"
                     .to_owned(),
             }),
         }
     }
     let (shards, created) = newest.unwrap_or_default();
-    let (files, bytes) = (state.read.len(), state.read.values().sum());
-    Ok(CheckSummary { backups: names.len(), shards, created, files, bytes, findings: state.findings() })
+    let (files, bytes) = (state.file_sizes.len(), state.file_sizes.values().sum());
+    Ok(CheckSummary { backups: names.len(), shards, created, files, bytes, findings: state.into_findings() })
 }
 
 impl CheckState {
-    async fn read(&mut self, manifest: &Manifest, reporter: Reporter) {
-        let omitted: Vec<BackupFinding> =
-            manifest.missing.iter().map(|shard| self.omitted(manifest, *shard)).collect();
-        self.findings.extend(omitted);
-        let progress = Progress::default();
-        let length = manifest.files().filter(|file| self.is_new(file)).map(PartFile::length).sum();
+    async fn verify_backup(&mut self, manifest: &BackupManifest, reporter: ProgressReporter) {
+        let missing_shards: Vec<BackupFinding> =
+            manifest.missing.iter().map(|shard| self.missing_shard_finding(manifest, *shard)).collect();
+        self.findings.extend(missing_shards);
+        let progress = ProgressCounters::default();
+        let total_bytes =
+            manifest.files().filter(|file| self.is_unverified(file)).map(PartFile::uncompressed_bytes).sum();
         let reading = async {
             for copy in &manifest.copies {
-                let new: Vec<&PartFile> = copy.files.iter().filter(|file| self.is_new(file)).collect();
+                let unverified: Vec<&PartFile> =
+                    copy.files.iter().filter(|file| self.is_unverified(file)).collect();
                 let location = &self.location;
-                let reading =
-                    new.into_iter().map(async |file| (file, parts::verify(location, file, &progress).await));
-                let read: Vec<_> =
+                let reading = unverified
+                    .into_iter()
+                    .map(async |file| (file, parts::verify_part(location, file, &progress).await));
+                let results: Vec<_> =
                     futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_TRANSFERS).collect().await;
-                for (file, read) in read {
-                    self.read.insert(file.name.clone(), file.bytes);
-                    if let Err(error) = read {
-                        self.damaged.insert(file.name.clone(), (format!("{error:#}"), Vec::new()));
+                for (file, result) in results {
+                    self.file_sizes.insert(file.name.clone(), file.bytes);
+                    if let Err(error) = result {
+                        self.corrupt_files.insert(file.name.clone(), (format!("{error:#}"), Vec::new()));
                     }
                 }
                 for file in &copy.files {
-                    if let Some((_, needed)) = self.damaged.get_mut(&file.name) {
-                        needed.push((manifest.name.clone(), copy.shard));
+                    if let Some((_, needed_by)) = self.corrupt_files.get_mut(&file.name) {
+                        needed_by.push((manifest.name.clone(), copy.shard));
                     }
                 }
                 progress.add_shard();
             }
         };
-        reporter.track(Phase::Check, &progress, manifest.copies.len(), Some(length), reading).await;
+        reporter
+            .track(OperationPhase::Check, &progress, manifest.copies.len(), Some(total_bytes), reading)
+            .await;
     }
 
-    fn is_new(&self, file: &PartFile) -> bool {
-        !self.read.contains_key(&file.name)
+    fn is_unverified(&self, file: &PartFile) -> bool {
+        !self.file_sizes.contains_key(&file.name)
     }
 
-    fn omitted(&self, manifest: &Manifest, shard: u32) -> BackupFinding {
+    fn missing_shard_finding(&self, manifest: &BackupManifest, shard: u32) -> BackupFinding {
         BackupFinding {
-            file: self.location.shown_file(&Manifest::file_of(&manifest.name)),
-            problem: format!("shard {shard} is not in this backup: it was left out, as --partial allows"),
+            file: self.location.display_file(&BackupManifest::path_for(&manifest.name)),
+            problem: format!("shard {shard} is not in this backup: it was skipped because of --partial"),
             shard: Some(shard),
-            lost: format!("shard {shard} cannot be restored from here"),
-            advice:
-                "make another backup once its replicas answer; `cluster restore --partial` restores the rest of this one"
-                    .to_owned(),
+            lost: format!("shard {shard} cannot be restored from this backup"),
+            advice: "create another backup when the shard's replicas are available; `cluster restore \
+                 --partial` restores the other shards of this backup"
+                .to_owned(),
         }
     }
 
     /// Returns the findings so far, plus one finding per corrupt file.
-    fn findings(self) -> Vec<BackupFinding> {
-        let Self { location, mut findings, damaged, .. } = self;
-        findings.extend(damaged.into_iter().map(|(file, (problem, needed))| {
-            let shard = needed.first().map(|(_, shard)| *shard).unwrap_or_default();
-            let (lost, advice) = match needed.as_slice() {
+    fn into_findings(self) -> Vec<BackupFinding> {
+        let Self { location, mut findings, corrupt_files, .. } = self;
+        findings.extend(corrupt_files.into_iter().map(|(file, (problem, needed_by))| {
+            let shard = needed_by.first().map(|(_, shard)| *shard).unwrap_or_default();
+            let (lost, advice) = match needed_by.as_slice() {
                 // Backups were checked from newest to oldest.
                 [(newest, _), .., (oldest, _)] if newest != oldest => (
-                    format!("shard {shard} cannot be restored from the backups {oldest} to {newest}"),
-                    "remove this file, so that the next backup writes its data anew, and restore from another backup",
+                    format!("shard {shard} cannot be restored from backups {oldest} to {newest}"),
+                    "delete this file so that the next backup rewrites its data, and restore from \
+                     another backup",
                 ),
                 [(name, _), ..] if !name.is_empty() => (
                     format!("shard {shard} cannot be restored from backup {name}"),
-                    "remove this file, so that the next backup writes its data anew, and restore from another backup",
+                    "delete this file so that the next backup rewrites its data, and restore from \
+                     another backup",
                 ),
                 _ => (
-                    format!("shard {shard} cannot be restored from here"),
-                    "use another backup, or a copy of this file from elsewhere",
+                    format!("shard {shard} cannot be restored from this backup"),
+                    "use another backup, or replace this file with an intact copy",
                 ),
             };
-            BackupFinding { file: location.shown_file(&file), problem, shard: None, lost, advice: advice.to_owned() }
+            BackupFinding {
+                file: location.display_file(&file),
+                problem,
+                shard: None,
+                lost,
+                advice: advice.to_owned(),
+            }
         }));
         findings
     }

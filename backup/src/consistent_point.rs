@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::datanode as pb;
 
 use crate::node_status;
@@ -35,7 +35,7 @@ type ClusterProgress = BTreeMap<u32, ShardProgress>;
 /// Reading the positions is not atomic. They are consistent if no span metrics period ended during the read,
 /// which one read before and one after verify. If all attempts fail, the positions of the last attempt are
 /// returned.
-pub(crate) async fn find(cluster: &Cluster) -> BTreeMap<u32, u64> {
+pub(crate) async fn find_positions(cluster: &ClusterHandle) -> BTreeMap<u32, u64> {
     let mut point = ClusterProgress::new();
     for _ in 0..MAX_ATTEMPTS {
         let before = read_progress(cluster).await;
@@ -58,12 +58,15 @@ fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &Clus
     })
 }
 
-async fn read_progress(cluster: &Cluster) -> ClusterProgress {
+async fn read_progress(cluster: &ClusterHandle) -> ClusterProgress {
     let map = cluster.map();
     let mut nodes = node_status::replica_nodes(&map);
     nodes.retain(|node| map.node(*node).is_some_and(|info| info.alive));
     let statuses = join_all(nodes.into_iter().map(|node| async move {
-        tokio::time::timeout(STATUS_TIMEOUT, node_status::request(cluster, node, false)).await.ok()?.ok()
+        tokio::time::timeout(STATUS_TIMEOUT, node_status::request_status(cluster, node, false))
+            .await
+            .ok()?
+            .ok()
     }));
     let mut progress = ClusterProgress::new();
     for status in statuses.await.into_iter().flatten() {
@@ -86,12 +89,15 @@ mod tests {
 
     #[test]
     fn a_point_is_inconsistent_if_a_period_ends_while_it_is_read() {
-        let at = |committed_seq, span_period_seq| {
+        let progress_at = |committed_seq, span_period_seq| {
             ClusterProgress::from([(0, ShardProgress { committed_seq, span_period_seq })])
         };
-        assert!(is_consistent(&at(5, 3), &at(7, 3), &at(9, 3)));
-        assert!(!is_consistent(&at(5, 3), &at(7, 6), &at(9, 6)));
-        assert!(!is_consistent(&at(5, 3), &at(7, 3), &at(9, 8)));
-        assert!(!is_consistent(&at(5, 6), &at(7, 6), &at(9, 6)), "the period end was not committed yet");
+        assert!(is_consistent(&progress_at(5, 3), &progress_at(7, 3), &progress_at(9, 3)));
+        assert!(!is_consistent(&progress_at(5, 3), &progress_at(7, 6), &progress_at(9, 6)));
+        assert!(!is_consistent(&progress_at(5, 3), &progress_at(7, 3), &progress_at(9, 8)));
+        assert!(
+            !is_consistent(&progress_at(5, 6), &progress_at(7, 6), &progress_at(9, 6)),
+            "the period end was not committed yet"
+        );
     }
 }

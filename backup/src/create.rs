@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::{ByteSize, NodeId, ShardId};
 use tricord_routing::ShardMap;
-use tricord_runtime::Throttle;
-use tricord_view::noun;
+use tricord_runtime::ByteThrottle;
+use tricord_view::pluralize;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
 use crate::consistent_point;
 use crate::location::BackupLocation;
-use crate::manifest::{self, Manifest, ShardBackup, StoredRuleGroup};
+use crate::manifest::{self, BackupManifest, ShardBackup, StoredRuleGroup};
 use crate::manifest_cache::ManifestCache;
-use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, Parts, RETRY_DELAY, ShardWriter};
-use crate::progress::{Phase, Progress, Reporter};
+use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, PartWriter, RETRY_DELAY, ShardWriter};
+use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::repository::{self, InProgressMarker};
 
 /// Timeout for each chunk after a transfer has started. It is long because the node may be throttled.
@@ -46,15 +46,15 @@ pub struct BackupOptions {
 }
 
 /// State shared by the shard transfers of one backup.
-struct Job<'a> {
-    cluster: &'a Cluster,
-    parts: Parts,
+struct BackupJob<'a> {
+    cluster: &'a ClusterHandle,
+    part_writer: PartWriter,
     part_bytes: usize,
     /// The node that each shard was copied from in the previous backup.
-    nodes: HashMap<u32, u64>,
-    throttle: Throttle,
-    progress: Progress,
-    reporter: Reporter,
+    previous_sources: HashMap<u32, u64>,
+    throttle: ByteThrottle,
+    progress: ProgressCounters,
+    reporter: ProgressReporter,
 }
 
 /// An error while copying a shard from a node.
@@ -68,16 +68,16 @@ enum CopyError {
 ///
 /// The backup is durable when this returns. After an error, its files are deleted if possible.
 pub async fn create_backup(
-    cluster: &Cluster,
+    cluster: &ClusterHandle,
     map: &ShardMap,
     location: &BackupLocation,
     options: BackupOptions,
-    reporter: Reporter,
-) -> Result<Manifest> {
+    reporter: ProgressReporter,
+) -> Result<BackupManifest> {
     repository::check_usable(location).await?;
     let started = jiff::Timestamp::now();
-    let name = manifest::new_name(started);
-    let marker = InProgressMarker::set(location, &name).await?;
+    let name = manifest::new_backup_name(started);
+    let marker = InProgressMarker::acquire(location, &name).await?;
     let mut manifests = ManifestCache::default();
     // The files of interrupted backups may occupy space that this backup needs.
     report_cleanup(
@@ -86,20 +86,20 @@ pub async fn create_backup(
     );
     let writing = async {
         let reusable = repository::reusable_files(location, &mut manifests, &map.cluster_id).await?;
-        let job = Job {
+        let job = BackupJob {
             cluster,
-            parts: Parts::new(location.clone(), name.clone(), reusable.files),
+            part_writer: PartWriter::new(location.clone(), name.clone(), reusable.files),
             part_bytes: usize::try_from(options.part_bytes.min(MAX_PART_BYTES).as_u64())?,
-            nodes: reusable.nodes,
-            throttle: Throttle::new(options.max_bytes_per_s),
-            progress: Progress::default(),
+            previous_sources: reusable.source_nodes,
+            throttle: ByteThrottle::new(options.max_bytes_per_s),
+            progress: ProgressCounters::default(),
             reporter,
         };
         let shards = map.shard_count();
         let copying = job.copy_all(shards, options.allow_partial);
         let (copies, missing) =
-            reporter.track(Phase::Copy, &job.progress, shards as usize, None, copying).await?;
-        let manifest = Manifest {
+            reporter.track(OperationPhase::Copy, &job.progress, shards as usize, None, copying).await?;
+        let manifest = BackupManifest {
             name: name.clone(),
             created: started.to_string(),
             build: env!("CARGO_PKG_VERSION").to_owned(),
@@ -111,55 +111,57 @@ pub async fn create_backup(
             copies,
             limits: map.limits.clone(),
             credentials: map.credentials.clone(),
-            rules: rule_groups(cluster, options.rule_groups_timeout, reporter).await,
+            rules: fetch_rule_groups(cluster, options.rule_groups_timeout, reporter).await,
         };
-        marker.check()?;
+        marker.check_fresh()?;
         manifest.write(location).await?;
         anyhow::Ok(manifest)
     };
-    let written = writing.await;
-    if written.is_ok() {
+    let result = writing.await;
+    if result.is_ok() {
         let removed =
             repository::clean_up(location, &mut manifests, &marker, &map.cluster_id, options.keep).await;
         report_cleanup(removed, reporter);
     } else {
         // If this fails, the next backup deletes the files.
-        let _ = repository::abandon(location, &name).await;
+        let _ = repository::delete_failed_backup(location, &name).await;
     }
-    let ended = marker.end().await;
-    let manifest = written?;
-    if let Err(error) = ended {
-        reporter.notice(format!("{error:#}"));
+    let released = marker.release().await;
+    let manifest = result?;
+    if let Err(error) = released {
+        reporter.report_message(format!("{error:#}"));
     }
     Ok(manifest)
 }
 
 /// Reports the number of deleted backups. An error does not fail the backup, because the next cleanup
 /// continues the work.
-fn report_cleanup(removed: Result<usize>, reporter: Reporter) {
-    reporter.notice(match removed {
+fn report_cleanup(removed: Result<usize>, reporter: ProgressReporter) {
+    reporter.report_message(match removed {
         Ok(0) => return,
-        Ok(count) => format!("{count} {} removed, as --keep says", noun(count == 1, "older backup")),
-        Err(error) => format!("what no backup needs any more is not removed: {error:#}"),
+        Ok(count) => format!("{count} {} removed because of --keep", pluralize(count == 1, "older backup")),
+        Err(error) => format!("cannot delete unreferenced backup files: {error:#}"),
     });
 }
 
 /// Fetches the rule groups from the metadata group. A failure is only reported, because the data is more
 /// important.
-async fn rule_groups(
-    cluster: &Cluster,
+async fn fetch_rule_groups(
+    cluster: &ClusterHandle,
     timeout: Option<Duration>,
-    reporter: Reporter,
+    reporter: ProgressReporter,
 ) -> Vec<StoredRuleGroup> {
     let Some(timeout) = timeout else { return Vec::new() };
-    let kept = match cluster.rule_groups(timeout).await {
-        Ok(kept) => kept,
+    let stored = match cluster.rule_groups(timeout).await {
+        Ok(stored) => stored,
         Err(error) => {
-            reporter.notice(format!("rules that were set over HTTP are left out: {error}"));
+            reporter.report_message(format!(
+                "cannot fetch the rules that were set through the HTTP API; the backup omits them: {error}"
+            ));
             return Vec::new();
         }
     };
-    let rules = kept.groups.iter().map(|(key, group)| StoredRuleGroup {
+    let rules = stored.groups.iter().map(|(key, group)| StoredRuleGroup {
         tenant: key.tenant.as_str().to_owned(),
         namespace: key.namespace.to_string(),
         group: key.group.to_string(),
@@ -168,11 +170,11 @@ async fn rule_groups(
     rules.collect()
 }
 
-impl Job<'_> {
+impl BackupJob<'_> {
     /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if
     /// `allow_missing` is set.
     async fn copy_all(&self, shards: u32, allow_missing: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
-        let copying = (0..shards).map(|shard| async move { (shard, self.copy(shard).await) });
+        let copying = (0..shards).map(|shard| async move { (shard, self.copy_shard(shard).await) });
         let mut copying = futures::stream::iter(copying).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
         let (mut copies, mut missing) = (Vec::new(), Vec::new());
         while let Some((shard, copied)) = copying.next().await {
@@ -182,11 +184,11 @@ impl Job<'_> {
                     copies.push(copy);
                 }
                 Err(CopyError::Remote(error)) if allow_missing => {
-                    self.reporter.notice(format!("shard {shard} is left out: {error}"));
+                    self.reporter.report_message(format!("shard {shard} is skipped: {error}"));
                     missing.push(shard);
                 }
                 Err(CopyError::Remote(error)) => {
-                    let hint = "there is no whole backup; --partial makes one without it";
+                    let hint = "no backup was created; use --partial to skip this shard";
                     bail!("shard {shard} cannot be copied: {error}; {hint}")
                 }
                 Err(CopyError::Local(error)) => return Err(error),
@@ -201,18 +203,18 @@ impl Job<'_> {
 
     /// Extends all copies to one point in time; see [`consistent_point`].
     async fn extend_all(&self, copies: &mut [ShardBackup]) -> Result<()> {
-        let point = consistent_point::find(self.cluster).await;
+        let point = consistent_point::find_positions(self.cluster).await;
         let extending = copies.iter_mut().map(|copy| {
             let through_seq = point.get(&copy.shard).copied();
-            self.extend(copy, through_seq)
+            self.extend_copy(copy, through_seq)
         });
         let extended: Vec<bool> =
             futures::stream::iter(extending).buffer_unordered(MAX_CONCURRENT_TRANSFERS).try_collect().await?;
-        let behind = extended.iter().filter(|is_extended| !**is_extended).count();
-        if behind > 0 {
-            let shards = noun(behind == 1, "shard");
-            self.reporter.notice(format!(
-                "the WAL entries written during the backup are unavailable for {behind} {shards}; the backup is \
+        let unextended = extended.iter().filter(|is_extended| !**is_extended).count();
+        if unextended > 0 {
+            let shards = pluralize(unextended == 1, "shard");
+            self.reporter.report_message(format!(
+                "the WAL entries written during the backup are unavailable for {unextended} {shards}; the backup is \
                  complete, but restored span metrics may differ from the spans of that time"
             ));
         }
@@ -220,13 +222,13 @@ impl Job<'_> {
     }
 
     /// Appends the WAL entries up to `through_seq` to a copy. Returns false if no replica can supply them.
-    async fn extend(&self, copy: &mut ShardBackup, through_seq: Option<u64>) -> Result<bool> {
+    async fn extend_copy(&self, copy: &mut ShardBackup, through_seq: Option<u64>) -> Result<bool> {
         let Some(through_seq) = through_seq else { return Ok(false) };
         if through_seq <= copy.seq {
             return Ok(true);
         }
         let (map, range) = (self.cluster.map(), pb::EntryRange { after_seq: copy.seq, through_seq });
-        for node in sources(&map, copy.shard, None) {
+        for node in source_nodes(&map, copy.shard, None) {
             match self.copy_from(&map, copy.shard, node, Some(range)).await {
                 Ok(tail) => {
                     (copy.seq, copy.epoch) = (tail.seq, tail.epoch);
@@ -245,33 +247,33 @@ impl Job<'_> {
 
     /// Copies a shard from any in-sync replica, with retries. The error lists each node's failure in the last
     /// attempt.
-    async fn copy(&self, shard: u32) -> Result<ShardBackup, CopyError> {
-        let mut failed = Error::new(ErrorKind::Unavailable, "it has no in-sync replica that lives");
+    async fn copy_shard(&self, shard: u32) -> Result<ShardBackup, CopyError> {
+        let mut last_error = Error::new(ErrorKind::Unavailable, "the shard has no live in-sync replica");
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             let map = self.cluster.map();
             let mut reasons = Vec::new();
-            let mut again = false;
-            for node in sources(&map, shard, self.nodes.get(&shard).copied().map(NodeId)) {
+            let mut is_retryable = false;
+            for node in source_nodes(&map, shard, self.previous_sources.get(&shard).copied().map(NodeId)) {
                 match self.copy_from(&map, shard, node, None).await {
                     Ok(copy) => return Ok(copy),
                     Err(CopyError::Remote(error)) => {
-                        again |= error.retryable();
+                        is_retryable |= error.retryable();
                         reasons.push(format!("node {node}: {error}"));
                     }
-                    Err(here) => return Err(here),
+                    Err(local_error) => return Err(local_error),
                 }
             }
             if !reasons.is_empty() {
-                failed = Error::new(ErrorKind::Unavailable, reasons.join("; "));
-                if !again {
+                last_error = Error::new(ErrorKind::Unavailable, reasons.join("; "));
+                if !is_retryable {
                     break;
                 }
             }
         }
-        Err(CopyError::Remote(failed))
+        Err(CopyError::Remote(last_error))
     }
 
     /// Copies a shard from one node, or only the WAL entries in `tail`.
@@ -288,8 +290,8 @@ impl Job<'_> {
         let source = self.cluster.data_node(node).map_err(CopyError::Remote)?;
         let mut chunks = source.backup(request).await.map_err(CopyError::Remote)?;
         // If this attempt fails, the next attempt reuses the files whose content is identical.
-        let mut writer = ShardWriter::new(&self.parts, shard, self.part_bytes);
-        let header = self.write_all(shard, tail.is_some(), &mut chunks, &mut writer).await?;
+        let mut writer = ShardWriter::new(&self.part_writer, shard, self.part_bytes);
+        let header = self.write_snapshot(shard, tail.is_some(), &mut chunks, &mut writer).await?;
         Ok(ShardBackup {
             shard,
             seq: header.last_seq,
@@ -303,7 +305,7 @@ impl Job<'_> {
     }
 
     /// Writes the snapshot stream as it arrives and returns its header.
-    async fn write_all(
+    async fn write_snapshot(
         &self,
         shard: u32,
         is_tail: bool,
@@ -312,44 +314,48 @@ impl Job<'_> {
     ) -> Result<pb::SnapshotHeader, CopyError> {
         let mut header = None;
         loop {
-            let chunk = next(chunks).await.map_err(CopyError::Remote)?;
+            let chunk = next_chunk(chunks).await.map_err(CopyError::Remote)?;
             header = header.or(chunk.header);
             if header.as_ref().is_some_and(|header| header.is_tail != is_tail) {
-                let text = "the node runs an older build, which cannot send WAL entries alone";
-                return Err(CopyError::Remote(Error::new(ErrorKind::Invalid, text)));
+                let message =
+                    "the node runs an older version that cannot send WAL entries without a snapshot";
+                return Err(CopyError::Remote(Error::new(ErrorKind::Invalid, message)));
             }
             if !chunk.data.is_empty() {
                 writer.write(&chunk.data).await.map_err(CopyError::Local)?;
                 self.progress.add_bytes(chunk.data.len());
-                tokio::time::sleep(self.throttle.take(Instant::now(), chunk.data.len())).await;
+                tokio::time::sleep(self.throttle.reserve(Instant::now(), chunk.data.len())).await;
             }
             if chunk.last {
                 break;
             }
         }
-        let strange = || Error::new(ErrorKind::Invalid, "the node sent another shard than was asked for");
-        header.filter(|header| header.shard == shard).ok_or_else(|| CopyError::Remote(strange()))
+        let wrong_shard = || Error::new(ErrorKind::Invalid, "the node sent a snapshot of the wrong shard");
+        header.filter(|header| header.shard == shard).ok_or_else(|| CopyError::Remote(wrong_shard()))
     }
 }
 
 /// Returns the live in-sync replicas in order of preference. The source of the previous backup comes first,
 /// because other replicas store the same data in different files. The primary comes next, because it has the
 /// latest commit position.
-fn sources(map: &ShardMap, shard: u32, last: Option<NodeId>) -> Vec<NodeId> {
+fn source_nodes(map: &ShardMap, shard: u32, previous_source: Option<NodeId>) -> Vec<NodeId> {
     let Some(config) = map.shard(ShardId(shard)) else { return Vec::new() };
     let mut nodes: Vec<NodeId> = config.in_sync.clone();
     nodes.retain(|node| map.node(*node).is_some_and(|info| info.alive));
-    nodes.sort_by_key(|node| (last != Some(*node), config.primary != Some(*node)));
+    nodes.sort_by_key(|node| (previous_source != Some(*node), config.primary != Some(*node)));
     nodes
 }
 
-async fn next(chunks: &mut ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotChunk, Error> {
-    let late = |_| Error::new(ErrorKind::Timeout, "the node went silent");
-    let chunk = timeout(CHUNK_TIMEOUT, chunks.next()).await.map_err(late)?;
-    let ended = || Error::new(ErrorKind::Unavailable, "the node ended the copy too early");
-    let chunk = chunk.ok_or_else(ended)??;
+async fn next_chunk(chunks: &mut ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotChunk, Error> {
+    let timed_out = |_| Error::new(ErrorKind::Timeout, "timeout while waiting for the next snapshot chunk");
+    let chunk = timeout(CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?;
+    let truncated = || Error::new(ErrorKind::Unavailable, "the snapshot stream ended unexpectedly");
+    let chunk = chunk.ok_or_else(truncated)??;
     if crc32c::crc32c(&chunk.data) != chunk.crc {
-        return Err(Error::new(ErrorKind::Unavailable, "a chunk was damaged on its way"));
+        return Err(Error::new(
+            ErrorKind::Unavailable,
+            "a snapshot chunk was corrupted in transit: checksum mismatch",
+        ));
     }
     Ok(chunk)
 }

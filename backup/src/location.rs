@@ -17,7 +17,7 @@ use object_store::path::Path as Key;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use reqwest::Url;
 
-use crate::retry::Retrier;
+use crate::retry::RequestRetrier;
 
 /// Bytes per read from a file, and per message to a data node.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
@@ -25,23 +25,23 @@ pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 /// URL schemes of the supported object stores.
-const SCHEMES: [&str; 3] = ["s3", "gs", "az"];
+const URL_SCHEMES: [&str; 3] = ["s3", "gs", "az"];
 /// Prefixes of the providers' standard environment variables for credentials, endpoints and other options.
-const VARIABLES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
+const ENV_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 /// Timeout of one object storage request.
 const REQUEST_TIMEOUT: &str = "300s";
 
 /// A directory, or a prefix in object storage, that holds backups.
 #[derive(Clone, Debug)]
 pub struct BackupLocation {
-    shown: String,
-    backend: Backend,
+    display_name: String,
+    backend: StorageBackend,
 }
 
 #[derive(Clone, Debug)]
-enum Backend {
+enum StorageBackend {
     Dir(PathBuf),
-    Storage { store: Arc<dyn ObjectStore>, prefix: Key, retrier: Arc<Retrier> },
+    ObjectStorage { store: Arc<dyn ObjectStore>, prefix: Key, retrier: Arc<RequestRetrier> },
 }
 
 /// The metadata of a stored file.
@@ -50,15 +50,15 @@ pub(crate) struct ObjectInfo {
     pub(crate) name: String,
     pub(crate) bytes: u64,
     /// The modification time since the Unix epoch, by the clock of the storage system.
-    pub(crate) written: Duration,
+    pub(crate) modified: Duration,
 }
 
 /// The content of a file as a stream.
-pub(crate) type Content = BoxStream<'static, Result<Bytes>>;
+pub(crate) type ByteStream = BoxStream<'static, Result<Bytes>>;
 
 /// Returns whether an argument is a URL instead of a directory.
-pub(crate) fn is_url(text: &Path) -> bool {
-    text.to_str().is_some_and(|text| text.contains("://"))
+pub(crate) fn is_url(argument: &Path) -> bool {
+    argument.to_str().is_some_and(|text| text.contains("://"))
 }
 
 impl BackupLocation {
@@ -68,79 +68,92 @@ impl BackupLocation {
     /// # Errors
     /// If the URL is invalid, contains credentials or has an unsupported scheme, or if the variables are
     /// invalid.
-    pub fn open(named: &Path, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self> {
-        let Some(text) = named.to_str().filter(|_| is_url(named)) else {
-            return Ok(Self { shown: named.display().to_string(), backend: Backend::Dir(named.to_owned()) });
+    pub fn open(
+        path_or_url: &Path,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self> {
+        let Some(text) = path_or_url.to_str().filter(|_| is_url(path_or_url)) else {
+            return Ok(Self {
+                display_name: path_or_url.display().to_string(),
+                backend: StorageBackend::Dir(path_or_url.to_owned()),
+            });
         };
         // Keep credentials out of the error. This splits the raw text, because a slash in a secret breaks URL
         // parsing.
-        let hidden = text.split_once("://").map_or(text, |(_, rest)| rest.rsplit('@').next().unwrap_or(rest));
-        let url: Url = text.parse().with_context(|| format!("…{hidden} is no URL"))?;
+        let redacted =
+            text.split_once("://").map_or(text, |(_, rest)| rest.rsplit('@').next().unwrap_or(rest));
+        let url: Url = text.parse().with_context(|| format!("…{redacted} is not a valid URL"))?;
         ensure!(
             url.username().is_empty()
                 && url.password().is_none()
                 && url.port().is_none()
                 && url.query().is_none(),
-            "credentials do not belong into a URL, where others see them: give them as variables, such as \
-             AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            "the URL must not contain credentials, a port or a query; pass credentials in environment \
+             variables such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         );
-        let shown = text.trim_end_matches('/').to_owned();
+        let display_name = text.trim_end_matches('/').to_owned();
         if url.scheme() == "file" {
-            let Ok(dir) = url.to_file_path() else { bail!("{text} names no directory: write file:///DIR") };
-            return Ok(Self { shown: dir.display().to_string(), backend: Backend::Dir(dir) });
+            let Ok(dir) = url.to_file_path() else {
+                bail!("{text} is not a valid directory URL; use file:///DIR")
+            };
+            return Ok(Self { display_name: dir.display().to_string(), backend: StorageBackend::Dir(dir) });
         }
         ensure!(
-            SCHEMES.contains(&url.scheme()),
-            "{text} is of no storage that is known: give a directory, or a URL that begins with s3://, gs://, az:// or \
-             file://"
+            URL_SCHEMES.contains(&url.scheme()),
+            "{text} has an unsupported URL scheme; specify a directory, or a URL that starts with \
+             s3://, gs://, az:// or file://"
         );
         let opened = object_store::parse_url_opts(&url, storage_options(variables.into_iter()));
-        let (store, prefix) = opened.with_context(|| format!("cannot use {shown}"))?;
-        Ok(Self { shown, backend: Backend::Storage { store: store.into(), prefix, retrier: Arc::default() } })
+        let (store, prefix) = opened.with_context(|| format!("cannot use {display_name}"))?;
+        Ok(Self {
+            display_name,
+            backend: StorageBackend::ObjectStorage { store: store.into(), prefix, retrier: Arc::default() },
+        })
     }
 
     /// Returns the parent location and the name of this location in it, or `None` for a root.
     pub(crate) fn parent(&self) -> Option<(Self, String)> {
         match &self.backend {
-            Backend::Dir(dir) => {
+            StorageBackend::Dir(dir) => {
                 // Canonicalize the path so that `.` also has a parent and a name.
                 let dir = std::fs::canonicalize(dir).ok()?;
                 let (parent, name) = (dir.parent()?, dir.file_name()?.to_str()?.to_owned());
-                let shown = parent.display().to_string();
-                Some((Self { shown, backend: Backend::Dir(parent.to_owned()) }, name))
+                let display_name = parent.display().to_string();
+                Some((Self { display_name, backend: StorageBackend::Dir(parent.to_owned()) }, name))
             }
-            Backend::Storage { store, prefix, retrier } => {
-                let (shown, name) = self.shown.rsplit_once('/')?;
-                let backend = Backend::Storage {
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let (display_name, name) = self.display_name.rsplit_once('/')?;
+                let backend = StorageBackend::ObjectStorage {
                     store: store.clone(),
                     prefix: prefix.parent()?,
                     retrier: retrier.clone(),
                 };
-                Some((Self { shown: shown.to_owned(), backend }, name.to_owned()))
+                Some((Self { display_name: display_name.to_owned(), backend }, name.to_owned()))
             }
         }
     }
 
     /// Returns the path or URL for messages.
-    pub fn shown(&self) -> &str {
-        &self.shown
+    pub fn display_name(&self) -> &str {
+        &self.display_name
     }
 
     /// Returns the path or URL of a file for messages.
-    pub(crate) fn shown_file(&self, name: &str) -> String {
-        format!("{}/{name}", self.shown)
+    pub(crate) fn display_file(&self, name: &str) -> String {
+        format!("{}/{name}", self.display_name)
     }
 
     /// Lists the names of the top-level files and directories. The list is empty if the location does not
     /// exist.
-    pub(crate) async fn names(&self) -> Result<Vec<String>> {
+    pub(crate) async fn list_names(&self) -> Result<Vec<String>> {
         let listed = match &self.backend {
-            Backend::Dir(dir) => {
+            StorageBackend::Dir(dir) => {
                 let dir = dir.clone();
-                blocking(move || names_in(&dir)).await
+                run_blocking(move || list_dir_names(&dir)).await
             }
-            Backend::Storage { store, prefix, retrier } => {
-                let listed = retrier.run(&self.shown, 0, || store.list_with_delimiter(Some(prefix))).await;
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let listed =
+                    retrier.run(&self.display_name, 0, || store.list_with_delimiter(Some(prefix))).await;
                 listed.map_err(anyhow::Error::new).map(|listed| {
                     let objects = listed.objects.iter().filter(|object| !is_directory_marker(object, prefix));
                     let objects = objects.map(|object| &object.location);
@@ -149,24 +162,24 @@ impl BackupLocation {
                 })
             }
         };
-        listed.with_context(|| format!("cannot look at {}", self.shown))
+        listed.with_context(|| format!("cannot list {}", self.display_name))
     }
 
     /// Lists the files in a subdirectory of the location.
-    pub(crate) async fn files(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
+    pub(crate) async fn list_files(&self, directory: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
-            Backend::Dir(dir) => {
-                let dir = dir.join(folder);
-                blocking(move || files_in(&dir)).await
+            StorageBackend::Dir(dir) => {
+                let dir = dir.join(directory);
+                run_blocking(move || list_dir_files(&dir)).await
             }
-            Backend::Storage { store, prefix, retrier } => {
-                let (prefix, shown) = (prefix.clone().join(folder), self.shown_file(folder));
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let (prefix, display_name) = (prefix.clone().join(directory), self.display_file(directory));
                 let list = || store.list(Some(&prefix)).try_collect::<Vec<ObjectMeta>>();
-                let listed = retrier.run(&shown, 0, list).await;
-                let found = |object: ObjectMeta| ObjectInfo {
+                let listed = retrier.run(&display_name, 0, list).await;
+                let to_info = |object: ObjectMeta| ObjectInfo {
                     name: object.location.filename().unwrap_or_default().to_owned(),
                     bytes: object.size,
-                    written: Duration::from_millis(
+                    modified: Duration::from_millis(
                         u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
                     ),
                 };
@@ -174,86 +187,89 @@ impl BackupLocation {
                     objects
                         .into_iter()
                         .filter(|object| !is_directory_marker(object, &prefix))
-                        .map(found)
+                        .map(to_info)
                         .collect()
                 })
             }
         };
-        listed.with_context(|| format!("cannot look at {}", self.shown_file(folder)))
+        listed.with_context(|| format!("cannot list {}", self.display_file(directory)))
     }
 
     /// Opens a file for streaming. Returns `None` if it does not exist.
-    pub(crate) async fn read(&self, name: &str) -> Result<Option<Content>> {
-        let shown = self.shown_file(name);
+    pub(crate) async fn read(&self, name: &str) -> Result<Option<ByteStream>> {
+        let display_name = self.display_file(name);
         match &self.backend {
-            Backend::Dir(dir) => match tokio::fs::File::open(dir.join(name)).await {
-                Ok(file) => Ok(Some(chunks(file.into_std().await, shown))),
+            StorageBackend::Dir(dir) => match tokio::fs::File::open(dir.join(name)).await {
+                Ok(file) => Ok(Some(stream_file(file.into_std().await, display_name))),
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
+                Err(error) => Err(error).with_context(|| format!("cannot read {display_name}")),
             },
-            Backend::Storage { store, prefix, retrier } => {
-                let key = key(prefix, name);
-                let found = retrier.run(&shown, 0, || store.get(&key)).await;
-                let found = if_found(found).with_context(|| format!("cannot read {shown}"))?;
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let key = object_key(prefix, name);
+                let found = retrier.run(&display_name, 0, || store.get(&key)).await;
+                let found =
+                    none_if_not_found(found).with_context(|| format!("cannot read {display_name}"))?;
                 let Some(found) = found else { return Ok(None) };
-                let failed = move |error| anyhow::Error::new(error).context(format!("cannot read {shown}"));
-                Ok(Some(found.into_stream().map_err(failed).boxed()))
+                let add_context =
+                    move |error| anyhow::Error::new(error).context(format!("cannot read {display_name}"));
+                Ok(Some(found.into_stream().map_err(add_context).boxed()))
             }
         }
     }
 
     /// Reads an entire file, and fails if it is larger than `max_bytes`. Returns `None` if it does not exist.
-    pub(crate) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
-        let shown = self.shown_file(name);
-        let all = match &self.backend {
-            Backend::Dir(_) => match self.read(name).await? {
-                Some(content) => Some(collect(content, most).await?),
+    pub(crate) async fn read_all(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>> {
+        let display_name = self.display_file(name);
+        let buffer = match &self.backend {
+            StorageBackend::Dir(_) => match self.read(name).await? {
+                Some(content) => Some(collect(content, max_bytes).await?),
                 None => None,
             },
-            Backend::Storage { store, prefix, retrier } => {
-                let key = key(prefix, name);
-                let found = retrier.run(&shown, most, || download(store, &key, most)).await;
-                if_found(found).with_context(|| format!("cannot read {shown}"))?
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let key = object_key(prefix, name);
+                let found = retrier.run(&display_name, max_bytes, || download(store, &key, max_bytes)).await;
+                none_if_not_found(found).with_context(|| format!("cannot read {display_name}"))?
             }
         };
         ensure!(
-            all.as_ref().is_none_or(|all| all.len() as u64 <= most),
-            "{shown} is damaged: it is too long"
+            buffer.as_ref().is_none_or(|buffer| buffer.len() as u64 <= max_bytes),
+            "{display_name} is corrupt: it is larger than expected"
         );
-        Ok(all)
+        Ok(buffer)
     }
 
     /// Creates or replaces a file. The file is durable when this returns.
     pub(crate) async fn write(&self, name: &str, data: Bytes) -> Result<()> {
-        let written = match &self.backend {
-            Backend::Dir(dir) => {
+        let result = match &self.backend {
+            StorageBackend::Dir(dir) => {
                 let (dir, name) = (dir.clone(), name.to_owned());
-                blocking(move || write_in(&dir, &name, &data)).await
+                run_blocking(move || write_atomically(&dir, &name, &data)).await
             }
-            Backend::Storage { store, prefix, retrier } => {
-                let (key, shown) = (key(prefix, name), self.shown_file(name));
-                let written =
-                    retrier.run(&shown, data.len() as u64, || store.put(&key, data.clone().into())).await;
-                written.map(|_| ()).map_err(anyhow::Error::new)
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let (key, display_name) = (object_key(prefix, name), self.display_file(name));
+                let result = retrier
+                    .run(&display_name, data.len() as u64, || store.put(&key, data.clone().into()))
+                    .await;
+                result.map(|_| ()).map_err(anyhow::Error::new)
             }
         };
-        written.with_context(|| format!("cannot write {}", self.shown_file(name)))
+        result.with_context(|| format!("cannot write {}", self.display_file(name)))
     }
 
     /// Deletes a file, and its directory if that becomes empty. A missing file is not an error.
     pub(crate) async fn remove(&self, name: &str) -> Result<()> {
         let removed = match &self.backend {
-            Backend::Dir(dir) => {
+            StorageBackend::Dir(dir) => {
                 let path = dir.join(name);
-                blocking(move || remove_file(&path)).await
+                run_blocking(move || remove_file(&path)).await
             }
-            Backend::Storage { store, prefix, retrier } => {
-                let (key, shown) = (key(prefix, name), self.shown_file(name));
-                let deleted = retrier.run(&shown, 0, || store.delete(&key)).await;
-                if_found(deleted).map(|_| ()).map_err(anyhow::Error::new)
+            StorageBackend::ObjectStorage { store, prefix, retrier } => {
+                let (key, display_name) = (object_key(prefix, name), self.display_file(name));
+                let deleted = retrier.run(&display_name, 0, || store.delete(&key)).await;
+                none_if_not_found(deleted).map(|_| ()).map_err(anyhow::Error::new)
             }
         };
-        removed.with_context(|| format!("cannot remove {}", self.shown_file(name)))
+        removed.with_context(|| format!("cannot remove {}", self.display_file(name)))
     }
 }
 
@@ -261,20 +277,20 @@ impl BackupLocation {
 fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<(String, String)> {
     let mut options: Vec<(String, String)> = variables
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)))
+        .filter(|(name, _)| ENV_PREFIXES.iter().any(|start| name.starts_with(start)))
         .map(|(name, value)| (name.to_ascii_lowercase(), value))
         .collect();
     // An explicit `http://` endpoint implies that the user accepts unencrypted connections.
-    let is_plain =
+    let is_http_endpoint =
         |(name, value): &(String, String)| name.contains("endpoint") && value.starts_with("http://");
-    if options.iter().any(is_plain) {
+    if options.iter().any(is_http_endpoint) {
         options.push(("allow_http".to_owned(), "true".to_owned()));
     }
     options.push(("timeout".to_owned(), REQUEST_TIMEOUT.to_owned()));
     options
 }
 
-fn key(prefix: &Key, name: &str) -> Key {
+fn object_key(prefix: &Key, name: &str) -> Key {
     name.split('/').fold(prefix.clone(), |key, part| key.join(part))
 }
 
@@ -285,7 +301,7 @@ fn is_directory_marker(object: &ObjectMeta, prefix: &Key) -> bool {
 }
 
 /// Converts the error for a missing object to `None`.
-fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
+fn none_if_not_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
     match result {
         Err(object_store::Error::NotFound { .. }) => Ok(None),
         result => result.map(Some),
@@ -300,38 +316,38 @@ async fn download(store: &Arc<dyn ObjectStore>, key: &Key, max_bytes: u64) -> ob
 
 /// Concatenates a stream, and stops as soon as it has more than `max_bytes`.
 async fn collect<E>(mut content: BoxStream<'static, Result<Bytes, E>>, max_bytes: u64) -> Result<Vec<u8>, E> {
-    let mut all = Vec::new();
-    while all.len() as u64 <= max_bytes {
+    let mut buffer = Vec::new();
+    while buffer.len() as u64 <= max_bytes {
         let Some(data) = content.try_next().await? else { break };
-        all.extend_from_slice(&data);
+        buffer.extend_from_slice(&data);
     }
-    Ok(all)
+    Ok(buffer)
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T> {
     Ok(tokio::task::spawn_blocking(work).await??)
 }
 
 /// Streams a file in chunks of [`CHUNK_BYTES`].
-fn chunks(file: File, shown: String) -> Content {
+fn stream_file(file: File, display_name: String) -> ByteStream {
     let next = move |mut file: File| {
-        let shown = shown.clone();
+        let display_name = display_name.clone();
         async move {
-            let read = blocking(move || {
+            let read = run_blocking(move || {
                 let mut data = Vec::with_capacity(CHUNK_BYTES);
                 (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
                 Ok((data, file))
             });
-            let (data, file) = read.await.with_context(|| format!("cannot read {shown}"))?;
+            let (data, file) = read.await.with_context(|| format!("cannot read {display_name}"))?;
             Ok((!data.is_empty()).then(|| (Bytes::from(data), file)))
         }
     };
     futures::stream::try_unfold(file, next).boxed()
 }
 
-fn names_in(dir: &Path) -> std::io::Result<Vec<String>> {
+fn list_dir_names(dir: &Path) -> std::io::Result<Vec<String>> {
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -339,45 +355,45 @@ fn names_in(dir: &Path) -> std::io::Result<Vec<String>> {
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-fn files_in(dir: &Path) -> std::io::Result<Vec<ObjectInfo>> {
+fn list_dir_files(dir: &Path) -> std::io::Result<Vec<ObjectInfo>> {
     let mut files = Vec::new();
-    for name in names_in(dir)? {
+    for name in list_dir_names(dir)? {
         // Another process may have deleted the file since it was listed.
-        let Ok(of) = dir.join(&name).metadata() else { continue };
-        if of.is_file() {
-            let written = of.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-            files.push(ObjectInfo { name, bytes: of.len(), written });
+        let Ok(metadata) = dir.join(&name).metadata() else { continue };
+        if metadata.is_file() {
+            let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            files.push(ObjectInfo { name, bytes: metadata.len(), modified });
         }
     }
     Ok(files)
 }
 
 /// Writes a temporary file, syncs it, renames it and syncs the directory.
-fn write_in(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
+fn write_atomically(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
     let path = dir.join(name);
-    let folder = path.parent().unwrap_or(dir);
-    make_dir(folder)?;
+    let directory = path.parent().unwrap_or(dir);
+    create_dir_durably(directory)?;
     // The suffix is random because another process may write the same file.
-    let mut staged = path.clone().into_os_string();
-    staged.push(format!(".{:08x}.new", rand::random::<u32>()));
-    let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
+    let mut temp_path = path.clone().into_os_string();
+    temp_path.push(format!(".{:08x}.new", rand::random::<u32>()));
+    let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&temp_path)?;
     file.write_all(data)?;
     file.sync_all()?;
-    std::fs::rename(&staged, &path)?;
-    File::open(folder)?.sync_all()
+    std::fs::rename(&temp_path, &path)?;
+    File::open(directory)?.sync_all()
 }
 
 /// Durably creates a directory and its missing parents.
-fn make_dir(dir: &Path) -> std::io::Result<()> {
+fn create_dir_durably(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    make_dir(parent)?;
+    create_dir_durably(parent)?;
     match DirBuilder::new().mode(DIR_MODE).create(dir) {
         // Another process created the directory first.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        made => made.and_then(|()| File::open(parent)?.sync_all()),
+        result => result.and_then(|()| File::open(parent)?.sync_all()),
     }
 }
 
@@ -398,57 +414,66 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_directory_keeps_files_that_only_their_owner_reads() {
+    async fn directory_backend_stores_owner_only_files() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(&dir.path().join("a/b"), []).unwrap();
-        assert!(location.names().await.unwrap().is_empty());
+        assert!(location.list_names().await.unwrap().is_empty());
         location.write("one/file", Bytes::from_static(b"old")).await.unwrap();
         location.write("one/file", Bytes::from_static(b"new one")).await.unwrap();
-        assert_eq!(location.names().await.unwrap(), ["one"]);
-        let files = location.files("one").await.unwrap();
+        assert_eq!(location.list_names().await.unwrap(), ["one"]);
+        let files = location.list_files("one").await.unwrap();
         assert_eq!(
             files.iter().map(|file| (file.name.as_str(), file.bytes)).collect::<Vec<_>>(),
             [("file", 7)]
         );
         for (path, mode) in [("a/b", DIR_MODE), ("a/b/one", DIR_MODE), ("a/b/one/file", FILE_MODE)] {
-            let of = dir.path().join(path).metadata().unwrap();
-            assert_eq!(of.permissions().mode() & 0o777, mode, "{path}");
+            let metadata = dir.path().join(path).metadata().unwrap();
+            assert_eq!(metadata.permissions().mode() & 0o777, mode, "{path}");
         }
         assert_eq!(location.read_all("one/file", 7).await.unwrap().unwrap(), b"new one");
         assert!(location.read_all("one/file", 6).await.is_err());
         assert!(location.read_all("one/other", 7).await.unwrap().is_none());
         location.remove("one/file").await.unwrap();
         location.remove("one/file").await.unwrap();
-        assert!(location.names().await.unwrap().is_empty(), "an empty folder goes with its last file");
+        assert!(location.list_names().await.unwrap().is_empty(), "the empty directory was not deleted");
     }
 
     #[test]
-    fn urls_have_no_credentials_and_are_of_a_storage() {
-        let why = |url: &str| format!("{:#}", BackupLocation::open(Path::new(url), []).unwrap_err());
-        assert!(why("s3://key:secret@bucket/x").contains("credentials do not belong into a URL"));
+    fn rejects_urls_with_credentials_or_unknown_scheme() {
+        let error_for = |url: &str| format!("{:#}", BackupLocation::open(Path::new(url), []).unwrap_err());
+        assert!(error_for("s3://key:secret@bucket/x").contains("must not contain credentials"));
         for url in [
             "s3://key:secret@bucket/x",
             "s3://key:sec/ret@bucket/x",
             "s3://key:12/ret@bucket/x",
             "s3://key@bucket",
         ] {
-            assert!(!why(url).contains("key") && !why(url).contains("ret@"), "{}", why(url));
+            assert!(
+                !error_for(url).contains("key") && !error_for(url).contains("ret@"),
+                "{}",
+                error_for(url)
+            );
         }
-        assert!(why("ftp://host/x").contains("of no storage that is known"));
-        assert_eq!(BackupLocation::open(Path::new("file:///srv/backup"), []).unwrap().shown(), "/srv/backup");
+        assert!(error_for("ftp://host/x").contains("unsupported URL scheme"));
+        assert_eq!(
+            BackupLocation::open(Path::new("file:///srv/backup"), []).unwrap().display_name(),
+            "/srv/backup"
+        );
     }
 
     #[test]
-    fn variables_of_storages_count_and_an_endpoint_without_tls_is_taken() {
-        let of = |pairs: &[(&str, &str)]| {
+    fn filters_environment_and_allows_explicit_http_endpoint() {
+        let options_for = |pairs: &[(&str, &str)]| {
             storage_options(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())))
         };
-        let with = of(&[("AWS_ENDPOINT", "http://127.0.0.1:9000"), ("TOKEN", "x")]);
-        assert!(with.contains(&("aws_endpoint".to_owned(), "http://127.0.0.1:9000".to_owned())));
+        let options = options_for(&[("AWS_ENDPOINT", "http://127.0.0.1:9000"), ("TOKEN", "x")]);
+        assert!(options.contains(&("aws_endpoint".to_owned(), "http://127.0.0.1:9000".to_owned())));
         assert!(
-            with.iter().any(|(name, _)| name == "allow_http")
-                && !with.iter().any(|(name, _)| name == "token")
+            options.iter().any(|(name, _)| name == "allow_http")
+                && !options.iter().any(|(name, _)| name == "token")
         );
-        assert!(!of(&[("AWS_ENDPOINT", "https://minio")]).iter().any(|(name, _)| name == "allow_http"));
+        assert!(
+            !options_for(&[("AWS_ENDPOINT", "https://minio")]).iter().any(|(name, _)| name == "allow_http")
+        );
     }
 }

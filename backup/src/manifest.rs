@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tricord_model::{Credentials, TenantOverrides};
+use tricord_model::{TenantOverrides, TokenCredentials};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::location::BackupLocation;
 
 /// The file name of a manifest.
-pub(crate) const FILE: &str = "backup.json";
+pub(crate) const FILE_NAME: &str = "backup.json";
 /// The value of the `kind` field, which identifies the file as a manifest.
 const KIND: &str = "tricord backup";
 /// The layout version that this release writes.
@@ -20,14 +20,14 @@ const VERSION: u64 = 2;
 /// The legacy layout: one backup per location, with its files in the same directory as the manifest.
 const SINGLE_BACKUP_VERSION: u64 = 1;
 /// Size limit for a manifest, so that a corrupt file cannot exhaust memory.
-const MAX_BYTES: u64 = 1 << 30;
+const MAX_MANIFEST_BYTES: u64 = 1 << 30;
 /// Prefix and suffix of part file names.
-const PREFIX: &str = "shard-";
-const SUFFIX: &str = ".part";
+const PART_PREFIX: &str = "shard-";
+const PART_SUFFIX: &str = ".part";
 
 /// The contents of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub struct BackupManifest {
     /// The name of the backup's directory. Empty in the legacy layout with one backup per location.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
@@ -51,8 +51,8 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "TenantOverrides::is_empty")]
     pub(crate) limits: TenantOverrides,
     /// Tokens. Only the hashes of their secrets are stored.
-    #[serde(default, skip_serializing_if = "Credentials::is_empty")]
-    pub(crate) credentials: Credentials,
+    #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
+    pub(crate) credentials: TokenCredentials,
     /// Rule groups that were set through the HTTP API.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rules: Vec<StoredRuleGroup>,
@@ -94,22 +94,22 @@ pub(crate) struct PartFile {
     pub(crate) name: String,
     pub(crate) bytes: u64,
     #[serde(flatten)]
-    pub(crate) content: Content,
+    pub(crate) content: PartEncoding,
 }
 
 /// The encoding and checksum of a part file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Content {
+pub(crate) enum PartEncoding {
     /// A zstd frame. `sha256` (in hex) and `length` describe the uncompressed data.
-    Packed { sha256: String, length: u64 },
+    Compressed { sha256: String, length: u64 },
     /// Uncompressed data. The checksum is 128-bit XXH3 in hex, as printed by `xxh128sum`.
-    Plain { xxh3_128: String },
+    Uncompressed { xxh3_128: String },
 }
 
 /// The top-level JSON object of a manifest file.
 #[derive(Serialize, Deserialize)]
-struct Envelope {
+struct ManifestEnvelope {
     kind: String,
     version: u64,
     /// The 128-bit XXH3, in hex, of `backup` serialized as compact JSON with sorted keys.
@@ -123,45 +123,45 @@ fn checksum(backup: &Value) -> Result<String> {
 
 /// Returns the name of a part file.
 pub(crate) fn part_name(shard: u32, number: u64) -> String {
-    format!("{PREFIX}{shard:05}-{number:05}{SUFFIX}")
+    format!("{PART_PREFIX}{shard:05}-{number:05}{PART_SUFFIX}")
 }
 
 /// Returns whether `name` has the format of a part file name.
-pub(crate) fn is_part(name: &str) -> bool {
-    let middle = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(SUFFIX));
+pub(crate) fn is_part_name(name: &str) -> bool {
+    let middle = name.strip_prefix(PART_PREFIX).and_then(|rest| rest.strip_suffix(PART_SUFFIX));
     middle.is_some_and(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'))
 }
 
 /// Returns a unique name for a new backup. Names sort by start time.
-pub(crate) fn new_name(begun: jiff::Timestamp) -> String {
-    let (second, millisecond) = (begun.strftime("%Y%m%dT%H%M%SZ"), begun.subsec_millisecond());
+pub(crate) fn new_backup_name(start_time: jiff::Timestamp) -> String {
+    let (second, millisecond) = (start_time.strftime("%Y%m%dT%H%M%SZ"), start_time.subsec_millisecond());
     format!("{second}-{millisecond:03x}{:03x}", rand::random::<u16>() >> 4)
 }
 
 /// Returns whether `name` has the format of a backup name.
-pub(crate) fn is_name(name: &str) -> bool {
-    let shape = "00000000T000000Z-xxxxxx";
-    name.len() == shape.len()
-        && name.chars().zip(shape.chars()).all(|(c, wanted)| match wanted {
+pub(crate) fn is_backup_name(name: &str) -> bool {
+    let pattern = "00000000T000000Z-xxxxxx";
+    name.len() == pattern.len()
+        && name.chars().zip(pattern.chars()).all(|(c, expected)| match expected {
             '0' => c.is_ascii_digit(),
             'x' => c.is_ascii_hexdigit() && !c.is_ascii_uppercase(),
-            _ => c == wanted,
+            _ => c == expected,
         })
 }
 
 impl PartFile {
     /// Returns the uncompressed size in bytes.
-    pub(crate) fn length(&self) -> u64 {
+    pub(crate) fn uncompressed_bytes(&self) -> u64 {
         match self.content {
-            Content::Packed { length, .. } => length,
-            Content::Plain { .. } => self.bytes,
+            PartEncoding::Compressed { length, .. } => length,
+            PartEncoding::Uncompressed { .. } => self.bytes,
         }
     }
 }
 
-impl Manifest {
+impl BackupManifest {
     /// Returns each file once. Identical chunks of a backup refer to the same file.
-    fn distinct(&self) -> impl Iterator<Item = &PartFile> {
+    fn distinct_files(&self) -> impl Iterator<Item = &PartFile> {
         let by_name: BTreeMap<&str, &PartFile> =
             self.files().map(|file| (file.name.as_str(), file)).collect();
         by_name.into_values()
@@ -174,19 +174,19 @@ impl Manifest {
 
     /// Returns the total size of the backup's files in bytes.
     pub fn bytes(&self) -> u64 {
-        self.distinct().map(|file| file.bytes).sum()
+        self.distinct_files().map(|file| file.bytes).sum()
     }
 
     /// Returns the size of the files that are not shared with earlier backups.
     pub fn new_bytes(&self) -> u64 {
-        let is_own =
-            |file: &&PartFile| file.name.split_once('/').is_none_or(|(folder, _)| folder == self.name);
-        self.distinct().filter(is_own).map(|file| file.bytes).sum()
+        let is_new =
+            |file: &&PartFile| file.name.split_once('/').is_none_or(|(directory, _)| directory == self.name);
+        self.distinct_files().filter(is_new).map(|file| file.bytes).sum()
     }
 
     /// Returns the total uncompressed size of all shard streams in bytes.
-    pub(crate) fn length(&self) -> u64 {
-        self.files().map(PartFile::length).sum()
+    pub(crate) fn uncompressed_bytes(&self) -> u64 {
+        self.files().map(PartFile::uncompressed_bytes).sum()
     }
 
     /// Returns the files of all shards, including repeated references.
@@ -195,31 +195,40 @@ impl Manifest {
     }
 
     /// Returns the path of the manifest of the backup `name`, relative to the location.
-    pub(crate) fn file_of(name: &str) -> String {
-        if name.is_empty() { FILE.to_owned() } else { format!("{name}/{FILE}") }
+    pub(crate) fn path_for(name: &str) -> String {
+        if name.is_empty() { FILE_NAME.to_owned() } else { format!("{name}/{FILE_NAME}") }
     }
 
     /// Writes the manifest to the backup's directory, which commits the backup. Then replaces the top-level
     /// manifest, which describes the newest backup.
     pub(crate) async fn write(&self, location: &BackupLocation) -> Result<()> {
         let backup = serde_json::to_value(self)?;
-        let envelope =
-            Envelope { kind: KIND.to_owned(), version: VERSION, checksum: checksum(&backup)?, backup };
+        let envelope = ManifestEnvelope {
+            kind: KIND.to_owned(),
+            version: VERSION,
+            checksum: checksum(&backup)?,
+            backup,
+        };
         let mut text = serde_json::to_vec(&envelope)?;
         text.push(b'\n');
         let text = bytes::Bytes::from(text);
-        location.write(&Self::file_of(&self.name), text.clone()).await?;
-        location.write(FILE, text).await
+        location.write(&Self::path_for(&self.name), text.clone()).await?;
+        location.write(FILE_NAME, text).await
     }
 
-    /// Like [`Manifest::find`], but requires the manifest to exist. The files that it lists are not verified.
+    /// Like [`BackupManifest::find`], but requires the manifest to exist. The files that it lists are not
+    /// verified.
     ///
     /// # Errors
     /// If the manifest is missing, is corrupt or was written by a newer release.
     pub(crate) async fn read(location: &BackupLocation, name: &str) -> Result<Self> {
         let Some(manifest) = Self::find(location, name).await? else {
-            let shown = if name.is_empty() { location.shown().to_owned() } else { location.shown_file(name) };
-            bail!("{shown} is not a whole backup: {FILE}, which is written last, is not there")
+            let display_name = if name.is_empty() {
+                location.display_name().to_owned()
+            } else {
+                location.display_file(name)
+            };
+            bail!("{display_name} is not a complete backup: {FILE_NAME}, which is written last, is missing")
         };
         Ok(manifest)
     }
@@ -227,54 +236,64 @@ impl Manifest {
     /// Reads and validates the manifest of the backup `name`, or the top-level one if `name` is empty.
     /// Returns `None` if it is missing.
     pub async fn find(location: &BackupLocation, name: &str) -> Result<Option<Self>> {
-        let file = Self::file_of(name);
-        let shown = location.shown_file(&file);
-        let text = location.read_all(&file, MAX_BYTES).await?;
-        text.map(|text| Self::decode(&text, &shown)).transpose()
+        let file = Self::path_for(name);
+        let display_name = location.display_file(&file);
+        let text = location.read_all(&file, MAX_MANIFEST_BYTES).await?;
+        text.map(|text| Self::decode(&text, &display_name)).transpose()
     }
 
-    fn decode(text: &[u8], shown: &str) -> Result<Self> {
-        let damaged = || format!("{shown} is damaged: use another backup");
-        let envelope: Envelope = serde_json::from_slice(text).with_context(damaged)?;
-        ensure!(envelope.kind == KIND, "{shown} is not the manifest of a backup");
+    fn decode(text: &[u8], display_name: &str) -> Result<Self> {
+        let corrupt_message = || format!("{display_name} is corrupt; use another backup");
+        let envelope: ManifestEnvelope = serde_json::from_slice(text).with_context(corrupt_message)?;
+        ensure!(envelope.kind == KIND, "{display_name} is not a backup manifest");
         let version = envelope.version;
         if version != VERSION && version != SINGLE_BACKUP_VERSION {
             bail!(
-                "{shown} has version {version}, this build knows {SINGLE_BACKUP_VERSION} and {VERSION}: use the build that made it or a \
+                "{display_name} has version {version}, but this release supports only versions \
+                 {SINGLE_BACKUP_VERSION} and {VERSION}; use the release that created the backup or a \
                  newer one"
             );
         }
-        ensure!(checksum(&envelope.backup)? == envelope.checksum, damaged());
-        let manifest: Self = serde_json::from_value(envelope.backup).with_context(damaged)?;
-        manifest.check(version).with_context(damaged)?;
+        ensure!(checksum(&envelope.backup)? == envelope.checksum, corrupt_message());
+        let manifest: Self = serde_json::from_value(envelope.backup).with_context(corrupt_message)?;
+        manifest.validate(version).with_context(corrupt_message)?;
         Ok(manifest)
     }
 
-    fn check(&self, version: u64) -> Result<()> {
+    fn validate(&self, version: u64) -> Result<()> {
         let copied = self.copies.iter().map(|copy| copy.shard);
         let mut shards: Vec<u32> = copied.chain(self.missing.iter().copied()).collect();
         shards.sort_unstable();
-        ensure!(shards.iter().copied().eq(0..self.shards), "it does not name every shard once");
-        let is_file = |name: &str| match version {
-            SINGLE_BACKUP_VERSION => is_part(name),
-            _ => name.split_once('/').is_some_and(|(folder, file)| is_name(folder) && is_part(file)),
+        ensure!(
+            shards.iter().copied().eq(0..self.shards),
+            "the manifest does not list every shard exactly once"
+        );
+        let is_valid_path = |name: &str| match version {
+            SINGLE_BACKUP_VERSION => is_part_name(name),
+            _ => name
+                .split_once('/')
+                .is_some_and(|(directory, file)| is_backup_name(directory) && is_part_name(file)),
         };
-        ensure!(self.files().all(|file| is_file(&file.name)), "it names a strange file");
+        ensure!(
+            self.files().all(|file| is_valid_path(&file.name)),
+            "the manifest lists an invalid file name"
+        );
         if version == SINGLE_BACKUP_VERSION {
             let names: BTreeSet<&str> = self.files().map(|file| file.name.as_str()).collect();
-            ensure!(names.len() == self.files().count(), "it names a file twice");
+            ensure!(names.len() == self.files().count(), "the manifest lists a file twice");
         } else {
-            ensure!(is_name(&self.name), "it has a strange name");
+            ensure!(is_backup_name(&self.name), "the manifest has an invalid backup name");
         }
         Ok(())
     }
 }
 
 /// Decodes `backup` as the body of a manifest with a valid checksum, so that fuzzers get past the checksum.
-pub fn read_under_checksum(backup: &[u8]) -> Result<()> {
+pub fn decode_manifest_body(backup: &[u8]) -> Result<()> {
     let backup: Value = serde_json::from_slice(backup)?;
-    let envelope = Envelope { kind: KIND.to_owned(), version: VERSION, checksum: checksum(&backup)?, backup };
-    Manifest::decode(&serde_json::to_vec(&envelope)?, "it").map(drop)
+    let envelope =
+        ManifestEnvelope { kind: KIND.to_owned(), version: VERSION, checksum: checksum(&backup)?, backup };
+    BackupManifest::decode(&serde_json::to_vec(&envelope)?, "the manifest").map(drop)
 }
 
 #[cfg(test)]
@@ -282,27 +301,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_backups_sort_by_time_and_are_no_paths() {
-        let at = |millisecond| new_name(jiff::Timestamp::from_millisecond(millisecond).unwrap());
-        assert!(is_name(&at(7)) && at(7).starts_with("19700101T000000Z-007"));
+    fn backup_names_sort_by_time_and_reject_paths() {
+        let name_at = |millisecond| new_backup_name(jiff::Timestamp::from_millisecond(millisecond).unwrap());
+        assert!(is_backup_name(&name_at(7)) && name_at(7).starts_with("19700101T000000Z-007"));
         assert!(
-            at(1_000_000_000_998) < at(1_000_000_000_999) && at(1_000_000_000_999) < at(1_000_000_001_000)
+            name_at(1_000_000_000_998) < name_at(1_000_000_000_999)
+                && name_at(1_000_000_000_999) < name_at(1_000_000_001_000)
         );
-        for strange in
+        for invalid in
             ["", "..", "monday", "20260101T000000Z", "20260101T000000Z-000../", "20260101T000000Z-ABCDEF"]
         {
-            assert!(!is_name(strange), "{strange}");
+            assert!(!is_backup_name(invalid), "{invalid}");
         }
     }
 
     #[test]
-    fn both_kinds_of_files_are_read_as_they_were_written() {
+    fn both_part_encodings_round_trip() {
         let plain = r#"{"name":"shard-00000-00000.part","bytes":3,"xxh3_128":"ab"}"#;
-        let packed =
+        let compressed =
             r#"{"name":"20260101T000000Z-000000/shard-00000-00000.part","bytes":3,"sha256":"cd","length":9}"#;
-        for (text, length) in [(plain, 3), (packed, 9)] {
+        for (text, length) in [(plain, 3), (compressed, 9)] {
             let file: PartFile = serde_json::from_str(text).unwrap();
-            assert_eq!(file.length(), length);
+            assert_eq!(file.uncompressed_bytes(), length);
             assert_eq!(serde_json::to_string(&file).unwrap(), text);
         }
     }

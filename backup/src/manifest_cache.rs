@@ -6,14 +6,14 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use crate::location::BackupLocation;
-use crate::manifest::{Manifest, PartFile};
+use crate::manifest::{BackupManifest, PartFile};
 
 /// The fields of a manifest that file reuse and cleanup need.
 pub(crate) struct ManifestSummary {
     pub(crate) cluster_id: String,
     pub(crate) has_all_shards: bool,
     /// The node that each shard was copied from.
-    pub(crate) nodes: HashMap<u32, u64>,
+    pub(crate) source_nodes: HashMap<u32, u64>,
     pub(crate) files: Vec<Arc<PartFile>>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct ManifestCache {
 }
 
 impl ManifestCache {
-    /// Like [`Manifest::find`]. Missing and unreadable manifests are not cached.
+    /// Like [`BackupManifest::find`]. Missing and unreadable manifests are not cached.
     pub(crate) async fn find(
         &mut self,
         location: &BackupLocation,
@@ -36,10 +36,10 @@ impl ManifestCache {
         if let Some(summary) = self.summaries.get(name) {
             return Ok(Some(Arc::clone(summary)));
         }
-        let Some(manifest) = Manifest::find(location, name).await? else { return Ok(None) };
+        let Some(manifest) = BackupManifest::find(location, name).await? else { return Ok(None) };
         let summary = Arc::new(ManifestSummary {
             has_all_shards: manifest.missing.is_empty(),
-            nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
+            source_nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
             files: manifest.files().map(|file| self.intern(file)).collect(),
             cluster_id: manifest.cluster_id,
         });

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::NodeId;
 use tricord_routing::ShardMap;
 use tricord_wire::Error;
@@ -14,8 +14,8 @@ pub(crate) fn replica_nodes(map: &ShardMap) -> BTreeSet<NodeId> {
 }
 
 /// Requests the status of a node. With `restore`, the response includes the fields that a restore checks.
-pub(crate) async fn request(
-    cluster: &Cluster,
+pub(crate) async fn request_status(
+    cluster: &ClusterHandle,
     node: NodeId,
     restore: bool,
 ) -> Result<pb::NodeStatusResponse, Error> {

@@ -5,27 +5,27 @@ use std::time::Duration;
 
 /// Receives the events of an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Reporter {
+pub struct ProgressReporter {
     /// Time between progress reports. Must not be zero.
     pub progress_interval: Duration,
     /// Called for each event.
-    pub on_event: fn(Event),
+    pub on_event: fn(ProgressEvent),
 }
 
 /// Information for the user while an operation runs.
 #[derive(Debug)]
-pub enum Event {
+pub enum ProgressEvent {
     /// A periodic progress report.
     Progress(ProgressReport),
     /// A message that does not stop the operation, for example about a skipped shard.
-    Notice(String),
+    Message(String),
 }
 
 /// The progress of one phase.
 #[derive(Debug)]
 pub struct ProgressReport {
     /// The running phase.
-    pub phase: Phase,
+    pub phase: OperationPhase,
     /// The number of shards that have completed the phase.
     pub shards: u64,
     /// The number of shards that the phase processes.
@@ -38,7 +38,7 @@ pub struct ProgressReport {
 
 /// A long-running step of a backup, check or restore.
 #[derive(Clone, Copy, Debug)]
-pub enum Phase {
+pub enum OperationPhase {
     /// A backup copies shards from data nodes.
     Copy,
     /// A check reads the files of a backup.
@@ -51,16 +51,16 @@ pub enum Phase {
     Replicate,
 }
 
-impl Reporter {
-    pub(crate) fn notice(self, message: String) {
-        (self.on_event)(Event::Notice(message));
+impl ProgressReporter {
+    pub(crate) fn report_message(self, message: String) {
+        (self.on_event)(ProgressEvent::Message(message));
     }
 
     /// Runs `work` and periodically reports the counters in `progress`.
     pub(crate) async fn track<T>(
         self,
-        phase: Phase,
-        progress: &Progress,
+        phase: OperationPhase,
+        progress: &ProgressCounters,
         total_shards: usize,
         total_bytes: Option<u64>,
         work: impl Future<Output = T>,
@@ -70,12 +70,12 @@ impl Reporter {
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
         loop {
             tokio::select! {
-                done = &mut work => return done,
+                output = &mut work => return output,
                 _ = ticks.tick() => {}
             }
             let (shards, bytes) =
                 (progress.shards.load(Ordering::Relaxed), progress.bytes.load(Ordering::Relaxed));
-            (self.on_event)(Event::Progress(ProgressReport {
+            (self.on_event)(ProgressEvent::Progress(ProgressReport {
                 phase,
                 shards,
                 total_shards,
@@ -88,12 +88,12 @@ impl Reporter {
 
 /// Counters of the work completed in one phase.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct ProgressCounters {
     bytes: AtomicU64,
     shards: AtomicU64,
 }
 
-impl Progress {
+impl ProgressCounters {
     pub(crate) fn add_bytes(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }

@@ -16,17 +16,17 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::location::{BackupLocation, ObjectInfo};
-use crate::manifest::{self, Manifest, PartFile};
+use crate::manifest::{self, BackupManifest, PartFile};
 use crate::manifest_cache::ManifestCache;
 
 /// The file name of an [`InProgressMarker`].
-const MARKER: &str = "running";
+const MARKER_FILE: &str = "running";
 /// Interval between renewals of a marker.
-const RENEW_EVERY: Duration = Duration::from_secs(60);
+const MARKER_RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// The age at which a marker expires, because its process is presumed dead.
-const DEAD_AFTER: Duration = Duration::from_secs(3_600);
+const MARKER_TTL: Duration = Duration::from_secs(3_600);
 /// Directories that a file system creates in its root. A location with only these counts as empty.
-const NO_CONTENT: [&str; 1] = ["lost+found"];
+const IGNORED_ENTRIES: [&str; 1] = ["lost+found"];
 
 /// The directory of a backup, which may be unfinished or partly deleted.
 #[derive(Debug)]
@@ -43,27 +43,27 @@ impl BackupDirectory {
 
     /// Returns whether the manifest exists, which means that the backup is finished.
     pub(crate) fn has_manifest(&self) -> bool {
-        self.file(manifest::FILE).is_some()
+        self.file(manifest::FILE_NAME).is_some()
     }
 
     /// Returns whether the directory has an in-progress marker. The process that wrote it is either still
     /// running or was interrupted.
     pub fn is_in_progress(&self) -> bool {
-        self.file(MARKER).is_some()
+        self.file(MARKER_FILE).is_some()
     }
 }
 
 /// Lists the backup directories of a location, oldest first.
 pub async fn list_backups(location: &BackupLocation) -> Result<Vec<BackupDirectory>> {
-    let mut names = location.names().await?;
-    names.retain(|name| manifest::is_name(name));
+    let mut names = location.list_names().await?;
+    names.retain(|name| manifest::is_backup_name(name));
     names.sort_unstable();
-    let mut folders = Vec::with_capacity(names.len());
+    let mut directories = Vec::with_capacity(names.len());
     for name in names {
-        let files = location.files(&name).await?;
-        folders.push(BackupDirectory { name, files });
+        let files = location.list_files(&name).await?;
+        directories.push(BackupDirectory { name, files });
     }
-    Ok(folders)
+    Ok(directories)
 }
 
 /// Returns the start time of a cluster's newest backup. Backups with an unreadable manifest are ignored.
@@ -71,8 +71,8 @@ pub async fn newest_backup_time(
     location: &BackupLocation,
     cluster_id: &str,
 ) -> Result<Option<jiff::Timestamp>> {
-    for folder in list_backups(location).await?.iter().rev().filter(|folder| folder.has_manifest()) {
-        let Ok(manifest) = Manifest::read(location, &folder.name).await else { continue };
+    for directory in list_backups(location).await?.iter().rev().filter(|directory| directory.has_manifest()) {
+        let Ok(manifest) = BackupManifest::read(location, &directory.name).await else { continue };
         if manifest.cluster_id == cluster_id {
             return Ok(Some(manifest.created.parse()?));
         }
@@ -86,12 +86,12 @@ pub async fn newest_backup_time(
 /// If there is no backup, its manifest is unusable, or the location has backups of several clusters. In the
 /// last case the user must choose, because after a data loss the newest backup could belong to the empty
 /// replacement cluster.
-pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Manifest)> {
-    let (location, names) = named_by(named).await?;
-    let manifest = Manifest::read(&location, names.last().map_or("", String::as_str)).await?;
+pub(crate) async fn find_backup(target: &BackupLocation) -> Result<(BackupLocation, BackupManifest)> {
+    let (location, names) = resolve_backups(target).await?;
+    let manifest = BackupManifest::read(&location, names.last().map_or("", String::as_str)).await?;
     let mut newest = BTreeMap::from([(manifest.cluster_id.clone(), manifest.name.clone())]);
     for name in names.iter().rev().skip(1) {
-        if let Ok(other) = Manifest::read(&location, name).await {
+        if let Ok(other) = BackupManifest::read(&location, name).await {
             newest.entry(other.cluster_id).or_insert(other.name);
         }
     }
@@ -99,8 +99,9 @@ pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Mani
         let newest: Vec<String> =
             newest.into_iter().map(|(cluster, name)| format!("{name} of cluster {cluster}")).collect();
         bail!(
-            "{} has backups of several clusters: name one as PLACE/NAME. The newest are {}",
-            location.shown(),
+            "{} has backups of several clusters; append the name of a backup to the location (newest \
+             backups: {})",
+            location.display_name(),
             newest.join(", ")
         );
     }
@@ -108,54 +109,58 @@ pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Mani
 }
 
 /// Runs `work` while a marker keeps other processes from deleting files of the backups in `target`.
-pub(crate) async fn with_files_pinned<T>(named: &BackupLocation, work: impl Future<Output = T>) -> T {
-    let marker = pin_files(named).await;
-    let done = work.await;
+pub(crate) async fn with_files_pinned<T>(target: &BackupLocation, work: impl Future<Output = T>) -> T {
+    let marker = pin_files(target).await;
+    let output = work.await;
     if let Some(marker) = marker {
         // If this fails, the marker expires after `MARKER_TTL`.
-        let _ = marker.end().await;
+        let _ = marker.release().await;
     }
-    done
+    output
 }
 
 /// Writes a marker that protects the files of the backups in `target`. Returns `None` if the location is not
 /// writable, in which case the files are unprotected.
-async fn pin_files(named: &BackupLocation) -> Option<InProgressMarker> {
-    let (location, names) = named_by(named).await.ok()?;
+async fn pin_files(target: &BackupLocation) -> Option<InProgressMarker> {
+    let (location, names) = resolve_backups(target).await.ok()?;
     if names.iter().all(String::is_empty) {
         return None;
     }
-    InProgressMarker::set(&location, &manifest::new_name(jiff::Timestamp::now())).await.ok()
+    InProgressMarker::acquire(&location, &manifest::new_backup_name(jiff::Timestamp::now())).await.ok()
 }
 
 /// Resolves `target` to a location and the names of its finished backups, oldest first. If `target` is a
 /// backup directory, only that backup is returned. If there are no backups, the result is a single empty
 /// name, which refers to a possible backup in the legacy layout.
-pub(crate) async fn named_by(named: &BackupLocation) -> Result<(BackupLocation, Vec<String>)> {
-    if let Some((parent, name)) = named.parent().filter(|(_, name)| manifest::is_name(name)) {
+pub(crate) async fn resolve_backups(target: &BackupLocation) -> Result<(BackupLocation, Vec<String>)> {
+    if let Some((parent, name)) = target.parent().filter(|(_, name)| manifest::is_backup_name(name)) {
         return Ok((parent, vec![name]));
     }
-    let whole = list_backups(named).await?.into_iter().filter(BackupDirectory::has_manifest);
-    let mut names: Vec<String> = whole.map(|folder| folder.name).collect();
+    let finished = list_backups(target).await?.into_iter().filter(BackupDirectory::has_manifest);
+    let mut names: Vec<String> = finished.map(|directory| directory.name).collect();
     if names.is_empty() {
         names.push(String::new());
     }
-    Ok((named.clone(), names))
+    Ok((target.clone(), names))
 }
 
 /// Rejects a non-empty location that is not a backup repository. It may hold unrelated files or a legacy
 /// backup.
 pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
-    let names = location.names().await?;
-    let mut is_used = names.iter().any(|name| manifest::is_name(name));
-    if !is_used && names.iter().any(|name| name == manifest::FILE) {
+    let names = location.list_names().await?;
+    let mut is_repository = names.iter().any(|name| manifest::is_backup_name(name));
+    if !is_repository && names.iter().any(|name| name == manifest::FILE_NAME) {
         // All backup directories may have been deleted by hand, leaving only the top-level manifest.
-        is_used = Manifest::find(location, "")
+        is_repository = BackupManifest::find(location, "")
             .await
-            .is_ok_and(|beside| beside.is_some_and(|beside| !beside.name.is_empty()));
+            .is_ok_and(|top_level| top_level.is_some_and(|top_level| !top_level.name.is_empty()));
     }
-    let is_empty = names.iter().all(|name| NO_CONTENT.contains(&name.as_str()));
-    ensure!(is_used || is_empty, "{} is not empty: give a directory of its own", location.shown());
+    let is_empty = names.iter().all(|name| IGNORED_ENTRIES.contains(&name.as_str()));
+    ensure!(
+        is_repository || is_empty,
+        "{} is not empty and is not a backup location; specify a new or empty directory",
+        location.display_name()
+    );
     Ok(())
 }
 
@@ -163,8 +168,8 @@ pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
 pub(crate) struct InProgressMarker {
     location: BackupLocation,
     name: String,
-    renewing: JoinHandle<()>,
-    renewed: watch::Receiver<SystemTime>,
+    renew_task: JoinHandle<()>,
+    last_renewal: watch::Receiver<SystemTime>,
     /// Dropping this sender stops the renewal.
     stop: oneshot::Sender<()>,
 }
@@ -172,48 +177,49 @@ pub(crate) struct InProgressMarker {
 impl InProgressMarker {
     /// Writes a marker to the directory `name`. The caller must do this before it searches for reusable
     /// files.
-    pub(crate) async fn set(location: &BackupLocation, name: &str) -> Result<Self> {
-        let file = format!("{name}/{MARKER}");
+    pub(crate) async fn acquire(location: &BackupLocation, name: &str) -> Result<Self> {
+        let file = format!("{name}/{MARKER_FILE}");
         let text = Bytes::from_static(b"backups are being written or read here\n");
         location.write(&file, text.clone()).await?;
-        let (sender, renewed) = watch::channel(SystemTime::now());
+        let (sender, last_renewal) = watch::channel(SystemTime::now());
         let (stop, mut stopped) = oneshot::channel();
-        let to = location.clone();
-        let renewing = tokio::spawn(async move {
-            while timeout(RENEW_EVERY, &mut stopped).await.is_err() {
+        let task_location = location.clone();
+        let renew_task = tokio::spawn(async move {
+            while timeout(MARKER_RENEW_INTERVAL, &mut stopped).await.is_err() {
                 // A failed renewal is retried at the next interval, long before the marker expires.
-                if to.write(&file, text.clone()).await.is_ok() {
+                if task_location.write(&file, text.clone()).await.is_ok() {
                     sender.send_replace(SystemTime::now());
                 }
             }
         });
-        Ok(Self { location: location.clone(), name: name.to_owned(), renewing, renewed, stop })
+        Ok(Self { location: location.clone(), name: name.to_owned(), renew_task, last_renewal, stop })
     }
 
     /// Fails if the marker is close to expiring or has expired, for example because the machine was
     /// suspended.
-    pub(crate) fn check(&self) -> Result<()> {
-        let since = self.renewed.borrow().elapsed().unwrap_or_default();
+    pub(crate) fn check_fresh(&self) -> Result<()> {
+        let age = self.last_renewal.borrow().elapsed().unwrap_or_default();
         ensure!(
-            since < DEAD_AFTER / 2,
-            "nothing could be written for {} minutes, so files that the backup needs may be gone: begin again",
-            since.as_secs() / 60
+            age < MARKER_TTL / 2,
+            "the in-progress marker could not be renewed for {} minutes, so another process may have \
+             deleted files that this backup needs; run the backup again",
+            age.as_secs() / 60
         );
         Ok(())
     }
 
     /// Stops the renewal and deletes the marker.
-    pub(crate) async fn end(self) -> Result<()> {
+    pub(crate) async fn release(self) -> Result<()> {
         // Wait for a renewal in progress, which could otherwise recreate the marker after its deletion.
         drop(self.stop);
-        self.renewing.await?;
-        self.location.remove(&format!("{}/{MARKER}", self.name)).await
+        self.renew_task.await?;
+        self.location.remove(&format!("{}/{MARKER_FILE}", self.name)).await
     }
 }
 
 /// Deletes the files of a failed backup. No other backup refers to them.
-pub(crate) async fn abandon(location: &BackupLocation, name: &str) -> Result<()> {
-    for file in location.files(name).await?.iter().filter(|file| file.name != MARKER) {
+pub(crate) async fn delete_failed_backup(location: &BackupLocation, name: &str) -> Result<()> {
+    for file in location.list_files(name).await?.iter().filter(|file| file.name != MARKER_FILE) {
         location.remove(&format!("{name}/{}", file.name)).await?;
     }
     Ok(())
@@ -226,7 +232,7 @@ pub(crate) struct ReusableFiles {
     pub(crate) files: HashMap<String, PartFile>,
     /// The source node of each shard's latest copy. Other replicas divide the same data into different
     /// generations.
-    pub(crate) nodes: HashMap<u32, u64>,
+    pub(crate) source_nodes: HashMap<u32, u64>,
 }
 
 /// Collects the files of earlier backups. Files that are missing or have the wrong size are skipped, so that
@@ -236,28 +242,28 @@ pub(crate) async fn reusable_files(
     manifests: &mut ManifestCache,
     cluster_id: &str,
 ) -> Result<ReusableFiles> {
-    let folders = list_backups(location).await?;
-    let sizes: HashMap<String, u64> = folders
+    let directories = list_backups(location).await?;
+    let sizes: HashMap<String, u64> = directories
         .iter()
-        .flat_map(|folder| {
-            folder.files.iter().map(|file| (format!("{}/{}", folder.name, file.name), file.bytes))
+        .flat_map(|directory| {
+            directory.files.iter().map(|file| (format!("{}/{}", directory.name, file.name), file.bytes))
         })
         .collect();
-    let mut known = ReusableFiles::default();
-    for folder in folders.iter().filter(|folder| folder.has_manifest()) {
+    let mut reusable = ReusableFiles::default();
+    for directory in directories.iter().filter(|directory| directory.has_manifest()) {
         // Skip manifests that are corrupt or were just deleted. `tricord check` reports the corruption.
-        let Ok(Some(manifest)) = manifests.find(location, &folder.name).await else { continue };
+        let Ok(Some(manifest)) = manifests.find(location, &directory.name).await else { continue };
         if manifest.cluster_id == cluster_id {
-            known.nodes.extend(&manifest.nodes);
+            reusable.source_nodes.extend(&manifest.source_nodes);
         }
         for file in &manifest.files {
-            let manifest::Content::Packed { sha256, .. } = &file.content else { continue };
+            let manifest::PartEncoding::Compressed { sha256, .. } = &file.content else { continue };
             if sizes.get(&file.name) == Some(&file.bytes) {
-                known.files.insert(sha256.clone(), PartFile::clone(file));
+                reusable.files.insert(sha256.clone(), PartFile::clone(file));
             }
         }
     }
-    Ok(known)
+    Ok(reusable)
 }
 
 struct RetentionCandidate {
@@ -267,10 +273,10 @@ struct RetentionCandidate {
 
 /// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The
 /// last `keep` backups and the newest backup with all shards never expire.
-fn past(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
+fn expired_backups(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
     let last_complete = backups.iter().rposition(|backup| backup.is_complete);
     let old = backups.iter().enumerate().take(backups.len().saturating_sub(keep.max(1)));
-    old.filter(|(at, _)| Some(*at) != last_complete).map(|(_, backup)| backup.name.as_str()).collect()
+    old.filter(|(index, _)| Some(*index) != last_complete).map(|(_, backup)| backup.name.as_str()).collect()
 }
 
 /// Deletes all but the last `keep` backups of a cluster, then all unreferenced files, including those of
@@ -289,71 +295,74 @@ pub(crate) async fn clean_up(
     let before = list_backups(location).await?;
     let mut backups = Vec::new();
     let mut remaining = HashMap::new();
-    for folder in before.iter().filter(|folder| folder.has_manifest()) {
-        let Some(manifest) = manifests.find(location, &folder.name).await? else { continue };
+    for directory in before.iter().filter(|directory| directory.has_manifest()) {
+        let Some(manifest) = manifests.find(location, &directory.name).await? else { continue };
         if manifest.cluster_id == cluster_id {
-            backups
-                .push(RetentionCandidate { name: folder.name.clone(), is_complete: manifest.has_all_shards });
+            backups.push(RetentionCandidate {
+                name: directory.name.clone(),
+                is_complete: manifest.has_all_shards,
+            });
         }
-        remaining.insert(folder.name.clone(), manifest);
+        remaining.insert(directory.name.clone(), manifest);
     }
-    let mut past = keep.map(|keep| past(&backups, keep)).unwrap_or_default();
+    let mut expired = keep.map(|keep| expired_backups(&backups, keep)).unwrap_or_default();
     // Never delete this process's own backup. If another process has finished a newer one, its cleanup
     // decides.
-    past.remove(marker.name.as_str());
-    for name in &past {
-        location.remove(&Manifest::file_of(name)).await?;
+    expired.remove(marker.name.as_str());
+    for name in &expired {
+        location.remove(&BackupManifest::path_for(name)).await?;
         remaining.remove(*name);
     }
     // The order matters: check markers, then list new manifests. A process that read one of the deleted
     // manifests either still has its marker or has already written its own manifest.
-    if is_anybody_else_there(&list_backups(location).await?, &marker.name) {
-        return Ok(past.len());
+    if has_other_active_marker(&list_backups(location).await?, &marker.name) {
+        return Ok(expired.len());
     }
-    let is_new = |folder: &&BackupDirectory| {
-        folder.has_manifest() && !before.iter().any(|known| known.name == folder.name && known.has_manifest())
+    let is_new = |directory: &&BackupDirectory| {
+        directory.has_manifest()
+            && !before.iter().any(|earlier| earlier.name == directory.name && earlier.has_manifest())
     };
-    for folder in list_backups(location).await?.iter().filter(is_new) {
-        if let Some(manifest) = manifests.find(location, &folder.name).await? {
-            remaining.insert(folder.name.clone(), manifest);
+    for directory in list_backups(location).await?.iter().filter(is_new) {
+        if let Some(manifest) = manifests.find(location, &directory.name).await? {
+            remaining.insert(directory.name.clone(), manifest);
         }
     }
-    let needed: HashSet<&str> =
+    let referenced: HashSet<&str> =
         remaining.values().flat_map(|manifest| &manifest.files).map(|file| file.name.as_str()).collect();
-    for folder in before.iter().filter(|folder| folder.name != marker.name) {
-        for file in folder.files.iter().filter(|file| file.name != manifest::FILE) {
-            let name = format!("{}/{}", folder.name, file.name);
-            if !needed.contains(name.as_str()) {
+    for directory in before.iter().filter(|directory| directory.name != marker.name) {
+        for file in directory.files.iter().filter(|file| file.name != manifest::FILE_NAME) {
+            let name = format!("{}/{}", directory.name, file.name);
+            if !referenced.contains(name.as_str()) {
                 location.remove(&name).await?;
             }
         }
     }
-    Ok(past.len())
+    Ok(expired.len())
 }
 
 /// Returns whether another process has an unexpired marker. The modification time of the caller's marker
 /// serves as the current time, so that only the storage system's clock is used.
-fn is_anybody_else_there(folders: &[BackupDirectory], own: &str) -> bool {
-    let marks: Vec<(&str, Duration)> = folders
+fn has_other_active_marker(directories: &[BackupDirectory], marker_name: &str) -> bool {
+    let markers: Vec<(&str, Duration)> = directories
         .iter()
-        .filter_map(|folder| Some((folder.name.as_str(), folder.file(MARKER)?.written)))
+        .filter_map(|directory| Some((directory.name.as_str(), directory.file(MARKER_FILE)?.modified)))
         .collect();
-    let Some((_, now)) = marks.iter().find(|(name, _)| *name == own) else { return true };
-    marks.iter().any(|(name, written)| *name != own && *written + DEAD_AFTER > *now)
+    let Some((_, now)) = markers.iter().find(|(name, _)| *name == marker_name) else { return true };
+    markers.iter().any(|(name, modified)| *name != marker_name && *modified + MARKER_TTL > *now)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::{Content, ShardBackup};
+    use crate::manifest::{PartEncoding, ShardBackup};
 
     fn file(name: &str, sha256: &str) -> PartFile {
-        let content = Content::Packed { sha256: sha256.to_owned(), length: 4 };
+        let content = PartEncoding::Compressed { sha256: sha256.to_owned(), length: 4 };
         PartFile { name: name.to_owned(), bytes: 4, content }
     }
 
     /// Writes a backup of a cluster with one shard.
-    async fn add(location: &BackupLocation, name: &str, cluster: &str, files: Vec<PartFile>) {
+    async fn add_backup(location: &BackupLocation, name: &str, cluster: &str, files: Vec<PartFile>) {
         for file in files.iter().filter(|file| file.name.starts_with(name)) {
             location.write(&file.name, Bytes::from_static(b"data")).await.unwrap();
         }
@@ -367,7 +376,7 @@ mod tests {
             retention_classes: Vec::new(),
             files,
         };
-        let manifest = Manifest {
+        let manifest = BackupManifest {
             name: name.to_owned(),
             created: "2026-01-01T00:00:00Z".to_owned(),
             build: "0".to_owned(),
@@ -392,112 +401,115 @@ mod tests {
         format!("{}/{}", name(day), manifest::part_name(0, number))
     }
 
-    async fn all(location: &BackupLocation) -> Vec<String> {
-        let folders = list_backups(location).await.unwrap();
-        let in_folder = |folder: BackupDirectory| {
-            let files = folder.files.into_iter().filter(|file| file.name != manifest::FILE);
-            files.map(|file| format!("{}/{}", folder.name, file.name)).collect::<Vec<_>>()
+    async fn data_files(location: &BackupLocation) -> Vec<String> {
+        let directories = list_backups(location).await.unwrap();
+        let files_in = |directory: BackupDirectory| {
+            let files = directory.files.into_iter().filter(|file| file.name != manifest::FILE_NAME);
+            files.map(|file| format!("{}/{}", directory.name, file.name)).collect::<Vec<_>>()
         };
-        let mut files: Vec<String> = folders.into_iter().flat_map(in_folder).collect();
+        let mut files: Vec<String> = directories.into_iter().flat_map(files_in).collect();
         files.sort();
         files
     }
 
     #[tokio::test]
-    async fn old_backups_go_with_the_files_that_no_other_needs() {
+    async fn cleanup_deletes_expired_backups_and_unreferenced_files() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(dir.path(), []).unwrap();
         let (shared, old) = (file(&part(1, 0), "a"), file(&part(1, 1), "b"));
-        add(&location, &name(1), "ours", vec![shared.clone(), old]).await;
-        add(&location, &name(2), "other", vec![file(&part(2, 0), "c")]).await;
-        add(&location, &name(3), "ours", vec![shared.clone(), file(&part(3, 0), "d")]).await;
+        add_backup(&location, &name(1), "ours", vec![shared.clone(), old]).await;
+        add_backup(&location, &name(2), "other", vec![file(&part(2, 0), "c")]).await;
+        add_backup(&location, &name(3), "ours", vec![shared.clone(), file(&part(3, 0), "d")]).await;
         // This file belongs to an interrupted backup.
         location.write(&part(4, 0), Bytes::from_static(b"half")).await.unwrap();
 
         // No file is deleted while another process writes a backup.
         let manifests = &mut ManifestCache::default();
-        let marker = InProgressMarker::set(&location, &name(6)).await.unwrap();
-        let other = InProgressMarker::set(&location, &name(5)).await.unwrap();
-        let files = all(&location).await;
+        let marker = InProgressMarker::acquire(&location, &name(6)).await.unwrap();
+        let other = InProgressMarker::acquire(&location, &name(5)).await.unwrap();
+        let files = data_files(&location).await;
         assert_eq!(clean_up(&location, manifests, &marker, "ours", None).await.unwrap(), 0);
-        assert_eq!(all(&location).await, files);
-        other.end().await.unwrap();
+        assert_eq!(data_files(&location).await, files);
+        other.release().await.unwrap();
 
-        let known = reusable_files(&location, manifests, "ours").await.unwrap();
-        assert_eq!(known.nodes, HashMap::from([(0, 2)]));
-        assert_eq!(known.files.len(), 4);
+        let reusable = reusable_files(&location, manifests, "ours").await.unwrap();
+        assert_eq!(reusable.source_nodes, HashMap::from([(0, 2)]));
+        assert_eq!(reusable.files.len(), 4);
         assert_eq!(clean_up(&location, manifests, &marker, "ours", Some(1)).await.unwrap(), 1);
-        marker.end().await.unwrap();
-        assert_eq!(all(&location).await, [part(1, 0), part(2, 0), part(3, 0)]);
+        marker.release().await.unwrap();
+        assert_eq!(data_files(&location).await, [part(1, 0), part(2, 0), part(3, 0)]);
         let names: Vec<String> = list_backups(&location)
             .await
             .unwrap()
             .into_iter()
             .filter(BackupDirectory::has_manifest)
-            .map(|folder| folder.name)
+            .map(|directory| directory.name)
             .collect();
-        assert_eq!(names, [name(2), name(3)], "that of another cluster stays");
+        assert_eq!(names, [name(2), name(3)], "the backup of another cluster must be retained");
     }
 
     #[tokio::test]
-    async fn of_several_clusters_one_has_to_be_named() {
+    async fn requires_backup_name_if_location_has_several_clusters() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(dir.path(), []).unwrap();
-        add(&location, &name(1), "lost", vec![file(&part(1, 0), "a")]).await;
-        assert_eq!(find(&location).await.unwrap().1.name, name(1));
-        add(&location, &name(2), "new", Vec::new()).await;
-        let error = find(&location).await.unwrap_err().to_string();
+        add_backup(&location, &name(1), "lost", vec![file(&part(1, 0), "a")]).await;
+        assert_eq!(find_backup(&location).await.unwrap().1.name, name(1));
+        add_backup(&location, &name(2), "new", Vec::new()).await;
+        let error = find_backup(&location).await.unwrap_err().to_string();
         assert!(error.contains(&format!("{} of cluster lost", name(1))), "{error}");
         let first = BackupLocation::open(&dir.path().join(name(1)), []).unwrap();
-        assert_eq!(find(&first).await.unwrap().1.cluster_id, "lost");
+        assert_eq!(find_backup(&first).await.unwrap().1.cluster_id, "lost");
     }
 
     #[tokio::test]
-    async fn backups_that_are_read_keep_their_files() {
+    async fn cleanup_keeps_files_pinned_by_a_reader() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(dir.path(), []).unwrap();
-        add(&location, &name(1), "ours", vec![file(&part(1, 0), "a")]).await;
-        add(&location, &name(2), "ours", vec![file(&part(2, 0), "b")]).await;
+        add_backup(&location, &name(1), "ours", vec![file(&part(1, 0), "a")]).await;
+        add_backup(&location, &name(2), "ours", vec![file(&part(2, 0), "b")]).await;
         let manifests = &mut ManifestCache::default();
         let reading = pin_files(&location).await.unwrap();
-        let marker = InProgressMarker::set(&location, &name(3)).await.unwrap();
+        let marker = InProgressMarker::acquire(&location, &name(3)).await.unwrap();
         assert_eq!(clean_up(&location, manifests, &marker, "ours", Some(1)).await.unwrap(), 1);
-        assert!(all(&location).await.contains(&part(1, 0)));
-        reading.end().await.unwrap();
+        assert!(data_files(&location).await.contains(&part(1, 0)));
+        reading.release().await.unwrap();
         clean_up(&location, manifests, &marker, "ours", Some(1)).await.unwrap();
-        assert!(!all(&location).await.contains(&part(1, 0)));
+        assert!(!data_files(&location).await.contains(&part(1, 0)));
         location.write(&part(3, 0), Bytes::from_static(b"half")).await.unwrap();
-        abandon(&location, &name(3)).await.unwrap();
-        marker.end().await.unwrap();
-        assert_eq!(all(&location).await, [part(2, 0)]);
+        delete_failed_backup(&location, &name(3)).await.unwrap();
+        marker.release().await.unwrap();
+        assert_eq!(data_files(&location).await, [part(2, 0)]);
     }
 
     #[test]
-    fn the_last_backup_with_all_shards_is_never_removed() {
+    fn newest_complete_backup_never_expires() {
         let backups = |complete: &[bool]| -> Vec<RetentionCandidate> {
-            let all = complete.iter().zip('a'..);
-            all.map(|(is_complete, name)| RetentionCandidate {
-                name: name.to_string(),
-                is_complete: *is_complete,
-            })
-            .collect()
+            let named_flags = complete.iter().zip('a'..);
+            named_flags
+                .map(|(is_complete, name)| RetentionCandidate {
+                    name: name.to_string(),
+                    is_complete: *is_complete,
+                })
+                .collect()
         };
-        let gone = |complete: &[bool], keep| past(&backups(complete), keep).into_iter().collect::<String>();
-        assert_eq!(gone(&[true, true, true], 2), "a");
-        assert_eq!(gone(&[true, true, false, false], 1), "ac");
-        assert_eq!(gone(&[true, true], 5), "");
-        assert_eq!(gone(&[false, false], 0), "a");
+        let expired = |complete: &[bool], keep| {
+            expired_backups(&backups(complete), keep).into_iter().collect::<String>()
+        };
+        assert_eq!(expired(&[true, true, true], 2), "a");
+        assert_eq!(expired(&[true, true, false, false], 1), "ac");
+        assert_eq!(expired(&[true, true], 5), "");
+        assert_eq!(expired(&[false, false], 0), "a");
     }
 
     #[tokio::test]
-    async fn only_places_of_backups_are_used() {
+    async fn rejects_location_with_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(dir.path(), []).unwrap();
         std::fs::create_dir(dir.path().join("lost+found")).unwrap();
         check_usable(&location).await.unwrap();
         std::fs::write(dir.path().join("backup.json"), "of an older build").unwrap();
         assert!(check_usable(&location).await.unwrap_err().to_string().contains("is not empty"));
-        add(&location, &name(1), "ours", Vec::new()).await;
+        add_backup(&location, &name(1), "ours", Vec::new()).await;
         check_usable(&location).await.unwrap();
     }
 }

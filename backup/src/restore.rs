@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
-use tricord_metadata_client::{Cluster, RuleKey, convert};
+use tricord_metadata_client::{ClusterHandle, RuleKey, convert};
 use tricord_model::{ShardId, Tenant};
 use tricord_routing::{RestoreState, ShardMap};
-use tricord_runtime::Throttle;
+use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::{datanode as pb, metadata};
 
 use crate::location::BackupLocation;
-use crate::manifest::{Manifest, ShardBackup, StoredRuleGroup};
+use crate::manifest::{BackupManifest, ShardBackup, StoredRuleGroup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
-use crate::progress::{Phase, Progress, Reporter};
+use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::{node_status, repository};
 
 /// Poll interval while data nodes enter or leave the restoring state.
@@ -34,14 +34,14 @@ pub struct RestoreOptions {
 }
 
 /// State shared by the shard transfers of one restore.
-struct Job<'a> {
-    cluster: &'a Cluster,
+struct RestoreJob<'a> {
+    cluster: &'a ClusterHandle,
     location: BackupLocation,
-    manifest: Manifest,
-    throttle: Arc<Throttle>,
+    manifest: BackupManifest,
+    throttle: Arc<ByteThrottle>,
     /// Timeout of each metadata request and state change.
     timeout: Duration,
-    reporter: Reporter,
+    reporter: ProgressReporter,
 }
 
 /// Restores the backup `from`, or the newest backup if `from` is a location. Calling this function again
@@ -49,81 +49,88 @@ struct Job<'a> {
 ///
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
-    cluster: &Cluster,
+    cluster: &ClusterHandle,
     from: &BackupLocation,
     options: RestoreOptions,
-    reporter: Reporter,
-) -> Result<Manifest> {
+    reporter: ProgressReporter,
+) -> Result<BackupManifest> {
     repository::with_files_pinned(from, restore_pinned(cluster, from, options, reporter)).await
 }
 
 async fn restore_pinned(
-    cluster: &Cluster,
+    cluster: &ClusterHandle,
     from: &BackupLocation,
     options: RestoreOptions,
-    reporter: Reporter,
-) -> Result<Manifest> {
+    reporter: ProgressReporter,
+) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout } = options;
-    let (location, manifest) = repository::find(from).await?;
+    let (location, manifest) = repository::find_backup(from).await?;
     ensure!(
         manifest.copies.iter().any(|copy| copy.seq > 0),
-        "backup {} has no data: name another one",
+        "backup {} contains no data; specify another backup",
         manifest.name
     );
     if !manifest.missing.is_empty() && !allow_partial {
         let missing = manifest.missing.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        bail!("the backup lacks the shards {missing}; --partial restores what there is");
+        bail!("the backup is missing shards {missing}; use --partial to restore the other shards");
     }
-    let placed = cluster.wait_ready(timeout).await;
-    let map = placed.context("not every shard has a primary: does the cluster exist (`tricord cluster init`), and are its nodes up?")?;
+    let ready = cluster.wait_ready(timeout).await;
+    let map = ready.context(
+        "not every shard has a primary; check that the cluster is initialized (`tricord cluster init`) \
+         and that its data nodes are running",
+    )?;
     if map.shard_count() != manifest.shards {
         bail!(
-            "the backup is of a cluster with {} shards, this one has {}: give `cluster init` (or a single process) \
-             --shards {}",
+            "the backup has {} shards, but this cluster has {}; create the cluster (`cluster init`, or \
+             a single process) with --shards {}",
             manifest.shards,
             map.shard_count(),
             manifest.shards
         );
     }
-    let throttle = Arc::new(Throttle::new(max_bytes_per_s));
-    let mut job = Job { cluster, location, manifest, throttle, timeout, reporter };
+    let throttle = Arc::new(ByteThrottle::new(max_bytes_per_s));
+    let mut job = RestoreJob { cluster, location, manifest, throttle, timeout, reporter };
     match &map.restore.backup {
         None => job.check_nodes(&job.node_statuses().await?)?,
-        Some(other) => ensure!(
-            *other == job.manifest.name,
-            "the restore of backup {other} has not finished: resume it, or start with empty data directories"
+        Some(pending_backup) => ensure!(
+            *pending_backup == job.manifest.name,
+            "the restore of backup {pending_backup} has not finished: resume it, or start with empty data directories"
         ),
     }
-    let damaged = job.verify().await?;
-    if let Some((shard, error)) = damaged.first().filter(|_| !allow_partial) {
-        bail!("shard {shard} cannot be restored: {error:#}; --partial restores the other shards");
+    let corrupt_shards = job.verify().await?;
+    if let Some((shard, error)) = corrupt_shards.first().filter(|_| !allow_partial) {
+        bail!("shard {shard} cannot be restored: {error:#}; use --partial to restore the other shards");
     }
-    for (shard, error) in &damaged {
-        reporter.notice(format!("shard {shard} is left out: {error:#}"));
+    for (shard, error) in &corrupt_shards {
+        reporter.report_message(format!("shard {shard} is skipped: {error:#}"));
         job.manifest.copies.retain(|copy| copy.shard != *shard);
     }
-    job.begin().await?;
-    let filled = async {
-        job.fill().await?;
-        job.fill_tenants(timeout).await.context("cannot restore the limits, tokens and rules of tenants")?;
+    job.enter_restoring_state().await?;
+    let restoring = async {
+        job.restore_shards().await?;
+        job.restore_tenants(timeout)
+            .await
+            .context("cannot restore the limits, tokens and rules of tenants")?;
         anyhow::Ok(cluster.set_restoring(&job.manifest.name, false, timeout).await?)
     };
-    filled.await.context("the restore has not finished; run the command again to resume it")?;
+    restoring.await.context("the restore has not finished; run the command again to resume it")?;
     if let Err(error) = job.wait_for_state(false).await {
-        reporter.notice(format!("the restore has finished, but not every data node confirms it: {error:#}"));
+        reporter.report_message(format!(
+            "the restore has finished, but not every data node has confirmed it: {error:#}"
+        ));
     }
-    job.wait_copied(replication_timeout).await?;
+    job.wait_for_replication(replication_timeout).await?;
     Ok(job.manifest)
 }
 
-impl Job<'_> {
+impl RestoreJob<'_> {
     /// Returns the shard copies that contain data.
-    fn filled(&self) -> impl Iterator<Item = &ShardBackup> {
+    fn non_empty_copies(&self) -> impl Iterator<Item = &ShardBackup> {
         self.manifest.copies.iter().filter(|copy| copy.seq > 0)
     }
 
     /// Enters the restoring state, then checks that no client write arrived since the first check.
-    async fn begin(&self) -> Result<()> {
+    async fn enter_restoring_state(&self) -> Result<()> {
         let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
         // A new cluster raises its format level within seconds. If it does not, the next call fails with an
         // error that lists the outdated processes.
@@ -142,13 +149,13 @@ impl Job<'_> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let statuses = self.node_statuses().await?;
-            let Some(behind) = statuses.iter().find(|status| status.is_restoring != restoring) else {
+            let Some(outdated) = statuses.iter().find(|status| status.is_restoring != restoring) else {
                 return Ok(statuses);
             };
             ensure!(
                 Instant::now() < deadline,
                 "timeout: data node {} has an outdated shard map",
-                behind.node
+                outdated.node
             );
             tokio::time::sleep(STATE_POLL_INTERVAL).await;
         }
@@ -158,8 +165,11 @@ impl Job<'_> {
     async fn node_statuses(&self) -> Result<Vec<pb::NodeStatusResponse>> {
         let mut statuses = Vec::new();
         for node in node_status::replica_nodes(&self.cluster.map()) {
-            let silent = || format!("data node {node} does not answer; all must be up for a restore");
-            statuses.push(node_status::request(self.cluster, node, true).await.with_context(silent)?);
+            let unreachable = || {
+                format!("data node {node} is unreachable; a restore requires all data nodes to be running")
+            };
+            statuses
+                .push(node_status::request_status(self.cluster, node, true).await.with_context(unreachable)?);
         }
         Ok(statuses)
     }
@@ -168,23 +178,24 @@ impl Job<'_> {
     fn check_nodes(&self, statuses: &[pb::NodeStatusResponse]) -> Result<()> {
         for status in statuses {
             let node = status.node;
-            if let Some(found) = status.replicas.iter().find(|replica| replica.has_client_data) {
+            if let Some(used_replica) = status.replicas.iter().find(|replica| replica.has_client_data) {
                 bail!(
                     "shard {} has data on node {node}, and a restore needs an empty cluster: start with empty data \
                      directories, and keep clients from writing until the restore has begun",
-                    found.shard
+                    used_replica.shard
                 );
             }
-            for copy in self.filled() {
+            for copy in self.non_empty_copies() {
                 ensure!(
                     copy.store_format <= status.format,
-                    "the backup has format {}, node {node} knows up to {}: use a newer build there",
+                    "the backup has storage format {}, but node {node} supports formats up to {}; \
+                     upgrade that node",
                     copy.store_format,
                     status.format
                 );
                 ensure!(
                     copy.window_ms == status.window_ms,
-                    "the backup has windows of {} ms, node {node} has windows of {} ms",
+                    "the backup has windows of {} ms, but node {node} has windows of {} ms",
                     copy.window_ms,
                     status.window_ms
                 );
@@ -192,8 +203,9 @@ impl Job<'_> {
                     copy.retention_classes.iter().find(|class| !status.classes.contains(class))
                 {
                     bail!(
-                        "the backup has data of retention class {class:?}, which retention_classes lacks on node \
-                         {node}: give all data nodes the classes of the cluster that it is of"
+                        "the backup has data in retention class {class:?}, which is missing from \
+                         retention_classes on node {node}; configure all data nodes with the retention \
+                         classes of the original cluster"
                     );
                 }
             }
@@ -203,71 +215,78 @@ impl Job<'_> {
 
     /// Verifies all files and returns the corrupt shards with their errors.
     async fn verify(&self) -> Result<Vec<(u32, anyhow::Error)>> {
-        let progress = Progress::default();
+        let progress = ProgressCounters::default();
         let reading = async {
-            let mut damaged = Vec::new();
+            let mut corrupt_shards = Vec::new();
             for copy in &self.manifest.copies {
-                let reading = copy.files.iter().map(|part| parts::verify(&self.location, part, &progress));
-                let all = futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
-                match all.try_collect::<()>().await {
+                let reading =
+                    copy.files.iter().map(|part| parts::verify_part(&self.location, part, &progress));
+                let concurrent = futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
+                match concurrent.try_collect::<()>().await {
                     Ok(()) => progress.add_shard(),
-                    Err(error) => damaged.push((copy.shard, error)),
+                    Err(error) => corrupt_shards.push((copy.shard, error)),
                 }
             }
-            Ok(damaged)
+            Ok(corrupt_shards)
         };
-        let (shards, bytes) = (self.manifest.copies.len(), self.manifest.length());
-        self.reporter.track(Phase::Verify, &progress, shards, Some(bytes), reading).await
+        let (shards, bytes) = (self.manifest.copies.len(), self.manifest.uncompressed_bytes());
+        self.reporter.track(OperationPhase::Verify, &progress, shards, Some(bytes), reading).await
     }
 
     /// Restores the limit overrides, tokens and rule groups.
-    async fn fill_tenants(&self, limit: Duration) -> Result<()> {
+    async fn restore_tenants(&self, timeout: Duration) -> Result<()> {
         for (tenant, limits) in &self.manifest.limits {
             let limits = Some(convert::limits_to_proto(limits));
             let request = metadata::SetLimitsRequest { tenant: tenant.clone(), limits, clear: false };
-            self.cluster.set_limits(request, limit).await?;
+            self.cluster.set_limits(request, timeout).await?;
         }
-        for (name, of) in &self.manifest.credentials {
-            for secret in of.secrets.keys() {
+        for (name, credential) in &self.manifest.credentials {
+            for secret in credential.secrets.keys() {
                 let request = metadata::SetCredentialRequest {
                     name: name.clone(),
-                    tenants: of.tenants.iter().cloned().collect(),
-                    rights: of.rights.iter().map(|right| right.as_str().to_owned()).collect(),
+                    tenants: credential.tenants.iter().cloned().collect(),
+                    rights: credential.rights.iter().map(|right| right.as_str().to_owned()).collect(),
                     add_sha256: secret.clone(),
                     ..Default::default()
                 };
-                self.cluster.set_credential(request, limit).await?;
+                self.cluster.set_credential(request, timeout).await?;
             }
         }
         for StoredRuleGroup { tenant, namespace, group, text } in &self.manifest.rules {
             let key = RuleKey::new(Tenant::new(tenant)?, namespace, group);
-            self.cluster.set_rule_group(&key, None, Some(text), limit).await?;
+            self.cluster.set_rule_group(&key, None, Some(text), timeout).await?;
         }
         Ok(())
     }
 
-    async fn fill(&self) -> Result<()> {
-        let progress = Arc::new(Progress::default());
-        let filling = self.filled().map(|copy| {
+    async fn restore_shards(&self) -> Result<()> {
+        let progress = Arc::new(ProgressCounters::default());
+        let transfers = self.non_empty_copies().map(|copy| {
             let progress = progress.clone();
             async move {
                 let shard = copy.shard;
-                self.fill_shard(copy, &progress).await.with_context(|| format!("shard {shard}"))?;
+                self.restore_shard(copy, &progress).await.with_context(|| format!("shard {shard}"))?;
                 progress.add_shard();
                 Ok(())
             }
         });
-        let all =
-            futures::stream::iter(filling).buffer_unordered(MAX_CONCURRENT_TRANSFERS).try_collect::<()>();
+        let concurrent =
+            futures::stream::iter(transfers).buffer_unordered(MAX_CONCURRENT_TRANSFERS).try_collect::<()>();
         self.reporter
-            .track(Phase::Restore, &progress, self.filled().count(), Some(self.manifest.length()), all)
+            .track(
+                OperationPhase::Restore,
+                &progress,
+                self.non_empty_copies().count(),
+                Some(self.manifest.uncompressed_bytes()),
+                concurrent,
+            )
             .await
     }
 
     /// Sends a shard to its primary. Each retry looks up the primary again, because it may have changed.
-    async fn fill_shard(&self, copy: &ShardBackup, progress: &Arc<Progress>) -> Result<()> {
+    async fn restore_shard(&self, copy: &ShardBackup, progress: &Arc<ProgressCounters>) -> Result<()> {
         let shard = ShardId(copy.shard);
-        let mut failed = anyhow::anyhow!("it has no primary");
+        let mut last_error = anyhow::anyhow!("the shard has no primary");
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -289,7 +308,7 @@ impl Job<'_> {
                 is_tail: false,
             };
             let node = self.cluster.data_node(primary)?;
-            let (chunks, reading) = parts::read(
+            let (chunks, reading) = parts::stream_shard(
                 self.location.clone(),
                 copy.clone(),
                 header,
@@ -300,59 +319,62 @@ impl Job<'_> {
                 Ok(_) => return Ok(()),
                 Err(error) => {
                     reading.await??;
-                    let again = error.retryable();
-                    failed = anyhow::Error::new(error).context(format!("node {primary}"));
-                    if !again {
+                    let is_retryable = error.retryable();
+                    last_error = anyhow::Error::new(error).context(format!("node {primary}"));
+                    if !is_retryable {
                         break;
                     }
                 }
             }
         }
-        Err(failed)
+        Err(last_error)
     }
 
     /// Waits until every restored shard has an active primary and `min_insync` in-sync replicas.
-    async fn wait_copied(&self, wait: Option<Duration>) -> Result<()> {
-        let deadline = wait.map(|wait| Instant::now() + wait);
-        let progress = Progress::default();
-        let wanted: Vec<&ShardBackup> = self.filled().collect();
+    async fn wait_for_replication(&self, timeout: Option<Duration>) -> Result<()> {
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        let progress = ProgressCounters::default();
+        let copies: Vec<&ShardBackup> = self.non_empty_copies().collect();
         let waiting = async {
-            let mut waits: Vec<&ShardBackup> = wanted.clone();
+            let mut pending: Vec<&ShardBackup> = copies.clone();
             loop {
-                let mut left = Vec::new();
-                for copy in waits {
-                    if self.is_ready(copy).await? { progress.add_shard() } else { left.push(copy) }
+                let mut still_pending = Vec::new();
+                for copy in pending {
+                    if self.is_ready(copy).await? { progress.add_shard() } else { still_pending.push(copy) }
                 }
-                if left.is_empty() {
+                if still_pending.is_empty() {
                     return Ok(());
                 }
                 if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                    let count = left.len();
+                    let count = still_pending.len();
                     let shards_have = if count == 1 { "shard has" } else { "shards have" };
                     bail!(
-                        "everything is restored, but {count} {shards_have} too few copies so far; they go on being made"
+                        "all data is restored, but {count} {shards_have} too few in-sync replicas; \
+                         replication continues in the background"
                     );
                 }
-                waits = left;
+                pending = still_pending;
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
-        self.reporter.track(Phase::Replicate, &progress, wanted.len(), None, waiting).await
+        self.reporter.track(OperationPhase::Replicate, &progress, copies.len(), None, waiting).await
     }
 
     async fn is_ready(&self, copy: &ShardBackup) -> Result<bool> {
         let map = self.cluster.map();
         let Some(config) = map.shard(ShardId(copy.shard)) else { return Ok(false) };
         let Some(primary) = config.primary else { return Ok(false) };
-        let Ok(status) = node_status::request(self.cluster, primary, false).await else { return Ok(false) };
+        let Ok(status) = node_status::request_status(self.cluster, primary, false).await else {
+            return Ok(false);
+        };
         let Some(replica) = status.replicas.iter().find(|replica| replica.shard == copy.shard) else {
             return Ok(false);
         };
-        let leads = replica.state == "primary" && replica.epoch == config.epoch.0;
-        if leads && replica.committed_seq < copy.seq {
+        let is_primary = replica.state == "primary" && replica.epoch == config.epoch.0;
+        if is_primary && replica.committed_seq < copy.seq {
             let shard = copy.shard;
-            bail!("shard {shard} lost what was restored: empty the cluster and begin again");
+            bail!("shard {shard} lost its restored data; empty all data directories and restore again");
         }
-        Ok(leads && config.in_sync.len() >= map.min_insync as usize)
+        Ok(is_primary && config.in_sync.len() >= map.min_insync as usize)
     }
 }

@@ -28,7 +28,7 @@ const MAX_EXPECTED_BYTES: u64 = 8 << 20;
 
 /// Retries the requests to one object store after transient errors.
 #[derive(Debug)]
-pub(crate) struct Retrier {
+pub(crate) struct RequestRetrier {
     retry_timeout: Duration,
     /// Set when a request has exhausted its retries, and cleared by the next success. While it is set, each
     /// request gets one attempt, so that a long outage does not cost the full retry timeout for each
@@ -36,13 +36,13 @@ pub(crate) struct Retrier {
     is_exhausted: AtomicBool,
 }
 
-impl Default for Retrier {
+impl Default for RequestRetrier {
     fn default() -> Self {
         Self { retry_timeout: RETRY_TIMEOUT, is_exhausted: AtomicBool::new(false) }
     }
 }
 
-impl Retrier {
+impl RequestRetrier {
     /// Runs `request` until it succeeds, fails permanently or has exhausted its retries. `bytes` is the
     /// maximum amount of file data that it transfers, and `url` identifies its target in log messages.
     pub(crate) async fn run<T, F>(
@@ -133,7 +133,7 @@ mod tests {
 
     /// Runs a request that fails `failures` times, and returns whether it succeeded and the number of
     /// attempts.
-    async fn run(retrier: &Retrier, failures: u32, error: fn() -> object_store::Error) -> (bool, u32) {
+    async fn run(retrier: &RequestRetrier, failures: u32, error: fn() -> object_store::Error) -> (bool, u32) {
         let attempts = Cell::new(0);
         let request = || {
             attempts.set(attempts.get() + 1);
@@ -144,8 +144,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_transient_errors_are_retried_and_an_outage_is_waited_for_once() {
-        let retrier = Retrier { retry_timeout: MIN_BACKOFF, ..Retrier::default() };
+    async fn retries_only_transient_errors_and_fails_fast_during_an_outage() {
+        let retrier = RequestRetrier { retry_timeout: MIN_BACKOFF, ..RequestRetrier::default() };
         assert_eq!(run(&retrier, 1, forbidden).await, (false, 1));
         assert_eq!(run(&retrier, u32::MAX, connection_reset).await, (false, 2));
         assert_eq!(run(&retrier, u32::MAX, connection_reset).await, (false, 1));

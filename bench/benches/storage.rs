@@ -4,8 +4,8 @@
 //! Run them with `make bench-parts`. `ARGS=head` selects cases, and `ARGS=--quick` runs a minimal number of
 //! iterations.
 
-#![expect(missing_docs, reason = "criterion_group makes a public function without documentation")]
-#![expect(clippy::expect_used, reason = "a store in a fresh directory that fails ends the benchmark")]
+#![expect(missing_docs, reason = "criterion_group generates an undocumented public function")]
+#![expect(clippy::expect_used, reason = "a storage error should abort the benchmark")]
 
 use std::hint::black_box;
 use std::path::Path;
@@ -17,22 +17,22 @@ use rand::{Rng, SeedableRng};
 use roaring::RoaringBitmap;
 use tricord_model::codec::Reader;
 use tricord_model::{
-    Batch, BatchView, Epoch, Labels, MatchOp, Matcher, Retention, Sample, SeriesBatch, ShardId, Tenant,
+    Batch, BatchView, Epoch, Labels, MatchOp, Matcher, RetentionPolicy, Sample, SeriesBatch, ShardId, Tenant,
 };
 use tricord_storage::block::{floats, postings, times};
-use tricord_storage::{Entry, FsyncMode, Store, StoreConfig};
+use tricord_storage::{FsyncMode, Store, StoreConfig, WalEntry};
 
 /// Timestamp of the first sample, aligned to a 30-minute window.
 const START_MS: i64 = 1_700_000_000_000 / 1_800_000 * 1_800_000;
-const SCRAPE_MS: i64 = 15_000;
-const SAMPLES: usize = 120;
+const SCRAPE_INTERVAL_MS: i64 = 15_000;
+const SAMPLES_PER_WINDOW: usize = 120;
 
 /// Returns named value columns with patterns that are typical of scraped metrics.
-fn columns() -> [(&'static str, Vec<f64>); 5] {
+fn sample_columns() -> [(&'static str, Vec<f64>); 5] {
     let mut rng = StdRng::seed_from_u64(1);
     let mut walk = |step: &mut dyn FnMut(&mut StdRng, f64) -> f64| {
         let mut value = 1000.0;
-        (0..SAMPLES)
+        (0..SAMPLES_PER_WINDOW)
             .map(|_| {
                 value = step(&mut rng, value);
                 value
@@ -48,10 +48,10 @@ fn columns() -> [(&'static str, Vec<f64>); 5] {
     ]
 }
 
-fn columns_of_floats(c: &mut Criterion) {
+fn bench_floats(c: &mut Criterion) {
     let mut group = c.benchmark_group("floats");
-    group.throughput(Throughput::Elements(SAMPLES as u64));
-    for (name, values) in columns() {
+    group.throughput(Throughput::Elements(SAMPLES_PER_WINDOW as u64));
+    for (name, values) in sample_columns() {
         let encode = |values: &[f64]| {
             let mut bytes = Vec::new();
             floats::encode(values, &mut bytes);
@@ -59,29 +59,36 @@ fn columns_of_floats(c: &mut Criterion) {
         };
         let bytes = encode(&values);
         group.bench_function(BenchmarkId::new("encode", name), |b| b.iter(|| encode(black_box(&values))));
-        let mut out = Vec::with_capacity(SAMPLES);
+        let mut out = Vec::with_capacity(SAMPLES_PER_WINDOW);
         group.bench_function(BenchmarkId::new("decode", name), |b| {
             b.iter(|| {
                 out.clear();
-                floats::decode(&mut Reader::new(black_box(&bytes)), SAMPLES, SAMPLES, &mut out)
-                    .expect("it was just encoded");
+                floats::decode(
+                    &mut Reader::new(black_box(&bytes)),
+                    SAMPLES_PER_WINDOW,
+                    SAMPLES_PER_WINDOW,
+                    &mut out,
+                )
+                .expect("cannot decode the column");
                 out.len()
             });
         });
     }
 }
 
-fn blocks_of_times(c: &mut Criterion) {
+fn bench_timestamps(c: &mut Criterion) {
     let mut rng = StdRng::seed_from_u64(2);
     let mut column = |jitter_ms: i64| -> Vec<i64> {
-        let first = START_MS + rng.random_range(0..SCRAPE_MS - jitter_ms);
-        (0..SAMPLES as i64).map(|n| first + n * SCRAPE_MS + rng.random_range(0..=jitter_ms)).collect()
+        let first = START_MS + rng.random_range(0..SCRAPE_INTERVAL_MS - jitter_ms);
+        (0..SAMPLES_PER_WINDOW as i64)
+            .map(|n| first + n * SCRAPE_INTERVAL_MS + rng.random_range(0..=jitter_ms))
+            .collect()
     };
     let mut group = c.benchmark_group("times");
     for (name, jitter_ms) in [("regular", 0), ("jitter", 50)] {
         let columns: Vec<Vec<i64>> = (0..64).map(|_| column(jitter_ms)).collect();
-        let block = times::encode(&columns).expect("compressing");
-        group.throughput(Throughput::Elements((64 * SAMPLES) as u64));
+        let block = times::encode(&columns).expect("cannot encode the timestamps");
+        group.throughput(Throughput::Elements((64 * SAMPLES_PER_WINDOW) as u64));
         group.bench_function(BenchmarkId::new("encode", name), |b| {
             b.iter(|| times::encode(black_box(&columns)))
         });
@@ -91,11 +98,11 @@ fn blocks_of_times(c: &mut Criterion) {
     }
 }
 
-fn sets_of_series(c: &mut Criterion) {
+fn bench_postings(c: &mut Criterion) {
     let mut group = c.benchmark_group("postings");
-    for (name, every) in [("sparse", 1000_usize), ("dense", 3)] {
-        let ids: RoaringBitmap = (0..100_000_u32).step_by(every).collect();
-        let bytes = postings::encode(&ids).expect("memory");
+    for (name, stride) in [("sparse", 1000_usize), ("dense", 3)] {
+        let ids: RoaringBitmap = (0..100_000_u32).step_by(stride).collect();
+        let bytes = postings::encode(&ids).expect("cannot encode the postings");
         group.throughput(Throughput::Elements(ids.len()));
         group.bench_function(BenchmarkId::new("encode", name), |b| {
             b.iter(|| postings::encode(black_box(&ids)))
@@ -107,88 +114,92 @@ fn sets_of_series(c: &mut Criterion) {
 }
 
 /// Encodes the `n`-th scrape as a batch with one sample for each of `series` series.
-fn scrape(series: u32, n: i64) -> Vec<u8> {
-    let of = |at: u32| {
-        let instance = format!("10.0.{}.{}:9100", at / 25_600, at / 100 % 256);
+fn encode_scrape(series: u32, n: i64) -> Vec<u8> {
+    let make_series = |index: u32| {
+        let instance = format!("10.0.{}.{}:9100", index / 25_600, index / 100 % 256);
         let pairs = [
-            ("__name__", format!("metric_{}", at % 100 / 10)),
+            ("__name__", format!("metric_{}", index % 100 / 10)),
             ("instance", instance),
             ("job", "node".to_owned()),
-            ("mode", format!("m{}", at % 10)),
+            ("mode", format!("m{}", index % 10)),
         ];
         let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (*name, value.as_str())));
-        let samples = vec![Sample::float(START_MS + n * SCRAPE_MS, f64::from(at) + n as f64)];
+        let samples = vec![Sample::float(START_MS + n * SCRAPE_INTERVAL_MS, f64::from(index) + n as f64)];
         SeriesBatch { labels, samples, ..SeriesBatch::default() }
     };
-    Batch { series: (0..series).map(of).collect(), ..Batch::default() }.encode()
+    Batch { series: (0..series).map(make_series).collect(), ..Batch::default() }.encode()
 }
 
 /// The store's only shard.
 const SHARD: ShardId = ShardId(0);
 
 /// Opens a store with one shard. Writes do not wait for the WAL to be synced.
-fn open(dir: &Path) -> Arc<Store> {
+fn open_store(dir: &Path) -> Arc<Store> {
     let mut config = StoreConfig::new(dir);
     config.fsync = FsyncMode::Interval(60_000);
-    config.retention = Retention::keeping(None);
-    let store = Store::open(config, &|_| {}).expect("a store");
-    store.create_shard(SHARD).expect("room");
+    config.retention = RetentionPolicy::with_period_ms(None);
+    let store = Store::open(config, &|_| {}).expect("cannot open the store");
+    store.create_shard(SHARD).expect("cannot create the shard");
     store
 }
 
 /// Validates, appends and commits an encoded batch, as a primary without followers does.
-fn write(store: &Store, batch: &[u8]) {
+fn write_batch(store: &Store, batch: &[u8]) {
     let view = BatchView::read(batch).expect("a valid batch");
-    let now_ms = START_MS + SAMPLES as i64 * SCRAPE_MS;
+    let now_ms = START_MS + SAMPLES_PER_WINDOW as i64 * SCRAPE_INTERVAL_MS;
     let validated = store.validate(SHARD, &Tenant::default(), view, now_ms).expect("a valid batch");
     if validated.is_empty {
         return;
     }
     let seq = store.position(SHARD).seq.next();
-    let entry = Entry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };
-    store.append(vec![entry]).blocking_recv().expect("the log runs").expect("room");
+    let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };
+    store
+        .append(vec![entry])
+        .blocking_recv()
+        .expect("the WAL has stopped")
+        .expect("cannot append to the WAL");
     store.commit(SHARD, seq);
 }
 
 /// Returns the number of series that match `matchers`.
-fn count(store: &Arc<Store>, matchers: &[Matcher]) -> u64 {
+fn count_series(store: &Arc<Store>, matchers: &[Matcher]) -> u64 {
     let reader = store.reader(&[SHARD], &Tenant::default(), i64::MIN);
-    reader.estimate(&[matchers.to_vec()], i64::MIN, i64::MAX).expect("a sound index").series
+    reader.estimate(&[matchers.to_vec()], i64::MIN, i64::MAX).expect("cannot read the index").series
 }
 
-fn head(c: &mut Criterion) {
+fn bench_head(c: &mut Criterion) {
     const SERIES: u32 = 10_000;
     let mut group = c.benchmark_group("head");
     group.throughput(Throughput::Elements(u64::from(SERIES)));
     group.sample_size(20);
     group.bench_function("new series", |b| {
-        let batch = scrape(SERIES, 0);
-        let fresh = || {
-            let dir = tempfile::tempdir().expect("a directory");
-            (open(dir.path()), dir)
+        let batch = encode_scrape(SERIES, 0);
+        let new_store = || {
+            let dir = tempfile::tempdir().expect("cannot create a temporary directory");
+            (open_store(dir.path()), dir)
         };
-        b.iter_batched_ref(fresh, |(head, _)| write(head, &batch), BatchSize::PerIteration);
+        b.iter_batched_ref(new_store, |(store, _)| write_batch(store, &batch), BatchSize::PerIteration);
     });
     group.bench_function("samples of known series", |b| {
-        let dir = tempfile::tempdir().expect("a directory");
-        let head = open(dir.path());
+        let dir = tempfile::tempdir().expect("cannot create a temporary directory");
+        let store = open_store(dir.path());
         let mut n = 0;
         // Flush after each full window, as a server would.
-        let next = || {
+        let next_batch = || {
             n += 1;
-            if n % SAMPLES as i64 == 0 {
-                head.flush().expect("room");
+            if n % SAMPLES_PER_WINDOW as i64 == 0 {
+                store.flush().expect("cannot flush the store");
             }
-            scrape(SERIES, n)
+            encode_scrape(SERIES, n)
         };
-        b.iter_batched(next, |batch| write(&head, &batch), BatchSize::PerIteration);
+        b.iter_batched(next_batch, |batch| write_batch(&store, &batch), BatchSize::PerIteration);
     });
 }
 
-fn select(c: &mut Criterion) {
+fn bench_select(c: &mut Criterion) {
     const SERIES: u32 = 100_000;
-    let matcher = |name: &str, op, value: &str| Matcher::new(name, op, value).expect("a pattern");
-    let sets = [
+    let matcher = |name: &str, op, value: &str| Matcher::new(name, op, value).expect("invalid matcher");
+    let selectors = [
         (
             "one series",
             vec![
@@ -203,26 +214,26 @@ fn select(c: &mut Criterion) {
         ("not", vec![("__name__", MatchOp::Equal, "metric_3"), ("mode", MatchOp::NotRegex, "m[0-4]")]),
         ("without a label", vec![("device", MatchOp::Equal, "")]),
     ];
-    let dir = tempfile::tempdir().expect("a directory");
-    let head = open(dir.path());
-    write(&head, &scrape(SERIES, 0));
+    let dir = tempfile::tempdir().expect("cannot create a temporary directory");
+    let store = open_store(dir.path());
+    write_batch(&store, &encode_scrape(SERIES, 0));
     let mut group = c.benchmark_group("select");
-    for place in ["head", "disk"] {
-        if place == "disk" {
-            head.flush().expect("room");
+    for location in ["head", "disk"] {
+        if location == "disk" {
+            store.flush().expect("cannot flush the store");
         }
-        for (name, set) in &sets {
+        for (name, selector) in &selectors {
             let matchers: Vec<Matcher> =
-                set.iter().map(|(name, op, value)| matcher(name, *op, value)).collect();
-            let found = count(&head, &matchers);
-            assert!(found > 0, "{name} selects nothing");
-            group.throughput(Throughput::Elements(found));
-            group.bench_function(BenchmarkId::new(place, name), |b| {
-                b.iter(|| count(&head, black_box(&matchers)))
+                selector.iter().map(|(name, op, value)| matcher(name, *op, value)).collect();
+            let matched = count_series(&store, &matchers);
+            assert!(matched > 0, "{name} selects nothing");
+            group.throughput(Throughput::Elements(matched));
+            group.bench_function(BenchmarkId::new(location, name), |b| {
+                b.iter(|| count_series(&store, black_box(&matchers)))
             });
         }
     }
 }
 
-criterion_group!(benches, columns_of_floats, blocks_of_times, sets_of_series, head, select);
+criterion_group!(benches, bench_floats, bench_timestamps, bench_postings, bench_head, bench_select);
 criterion_main!(benches);

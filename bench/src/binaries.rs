@@ -10,14 +10,14 @@ use anyhow::{Context, Result};
 ///
 /// # Errors
 /// Fails if the binary cannot be run.
-pub(crate) fn version(name: &str, program: &Path) -> Result<String> {
-    let output = Command::new(program).arg("--version").output().with_context(|| {
-        format!("cannot run {}: give its path with --{name}, or leave it out of --servers", program.display())
+pub(crate) fn version(name: &str, binary: &Path) -> Result<String> {
+    let output = Command::new(binary).arg("--version").output().with_context(|| {
+        format!("cannot run {}; set its path with --{name}, or remove it from --servers", binary.display())
     })?;
     // VictoriaMetrics prints its version to stderr, and prints an empty line if it was built without a
     // version.
     let printed = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&printed);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty()).filter(|_| output.status.success());
-    Ok(line.unwrap_or("unknown: this build prints none").to_owned())
+    Ok(line.unwrap_or("unknown (the binary reports no version)").to_owned())
 }

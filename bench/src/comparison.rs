@@ -12,47 +12,47 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
-use self::peer::{Peer, Recipe};
-use self::report::Table;
-use self::result_digest::Said;
+use self::peer::{ServerProcess, ServerSpec};
+use self::report::ComparisonTable;
+use self::result_digest::ResultDigest;
 use crate::proc;
-use crate::server::post;
+use crate::server::post_with_retry;
 
 /// Untimed runs of each query before the timed runs.
-const UNCOUNTED: usize = 2;
+const WARMUP_RUNS: usize = 2;
 /// CPU time per query is averaged over this many consecutive runs, or as many as fit in
 /// `MAX_CPU_RUNS_DURATION`.
-const IN_A_ROW: u32 = 20;
-const IN_A_ROW_FOR: Duration = Duration::from_secs(4);
+const MAX_CPU_RUNS: u32 = 20;
+const MAX_CPU_RUNS_DURATION: Duration = Duration::from_secs(4);
 
 /// The servers that a part compares, each with its own data directory. Servers whose binary is missing are
 /// skipped.
 #[derive(Debug)]
-pub(crate) struct Turns<'a> {
-    recipes: Vec<Recipe>,
+pub(crate) struct ServerSet<'a> {
+    specs: Vec<ServerSpec>,
     dir: &'a Path,
     part: &'static str,
-    table: Table<'static>,
+    table: ComparisonTable<'static>,
 }
 
-impl<'a> Turns<'a> {
+impl<'a> ServerSet<'a> {
     pub(crate) fn new(
-        recipes: [Recipe; 3],
+        specs: [ServerSpec; 3],
         (part, dir): (&'static str, &'a Path),
-        table: Table<'static>,
+        table: ComparisonTable<'static>,
     ) -> Self {
-        let (recipes, missing): (Vec<_>, Vec<_>) =
-            recipes.into_iter().partition(|recipe| peer::is_there(&recipe.program));
-        for recipe in missing {
-            crate::say(&format!("{} is left out: its program is not there", recipe.name));
+        let (specs, missing): (Vec<_>, Vec<_>) =
+            specs.into_iter().partition(|spec| peer::is_installed(&spec.binary));
+        for spec in missing {
+            crate::print_progress(&format!("skipping {}: its binary was not found", spec.name));
         }
-        Self { recipes, dir, part, table }
+        Self { specs, dir, part, table }
     }
 
-    fn folder(&self, recipe: &Recipe) -> PathBuf {
-        self.dir.join(format!("{}-{}", self.part, recipe.name.to_lowercase()))
+    fn data_dir(&self, spec: &ServerSpec) -> PathBuf {
+        self.dir.join(format!("{}-{}", self.part, spec.name.to_lowercase()))
     }
 
     /// Writes the load to a new instance of each server, `rounds` times. The data of the last round stays on
@@ -60,31 +60,35 @@ impl<'a> Turns<'a> {
     ///
     /// # Errors
     /// Fails if a server does not start, rejects the load or does not shut down.
-    pub(crate) async fn write(&self, load: &Load, rounds: usize) -> Result<Vec<Written>> {
-        let mut all = Vec::new();
+    pub(crate) async fn run_ingest_rounds(
+        &self,
+        load: &EncodedLoad,
+        rounds: usize,
+    ) -> Result<Vec<IngestResult>> {
+        let mut results = Vec::new();
         for round in 0..rounds {
-            let count = self.recipes.len();
+            let count = self.specs.len();
             // Rotate the order, so that a different server goes first in each round.
-            for recipe in self.recipes.iter().cycle().skip(round % count.max(1)).take(count) {
-                crate::wait_for_idle::wait_for_quiet().await;
-                let data = self.folder(recipe);
-                peer::empty(&data)?;
-                let written = write(Peer::start(recipe, data).await?, load).await?;
-                crate::say(&self.table.line(&written));
-                all.push(written);
+            for spec in self.specs.iter().cycle().skip(round % count.max(1)).take(count) {
+                crate::wait_for_idle::wait_for_idle_machine().await;
+                let data_dir = self.data_dir(spec);
+                peer::remove_data(&data_dir)?;
+                let result = measure_ingest(ServerProcess::start(spec, data_dir).await?, load).await?;
+                crate::print_progress(&self.table.format_round_progress(&result));
+                results.push(result);
             }
         }
-        Ok(all)
+        Ok(results)
     }
 
     /// Starts all servers on the data of the last round.
     ///
     /// # Errors
     /// Fails if a server does not start.
-    pub(crate) async fn start_all(&self) -> Result<Vec<Peer>> {
+    pub(crate) async fn start_all(&self) -> Result<Vec<ServerProcess>> {
         let mut servers = Vec::new();
-        for recipe in &self.recipes {
-            servers.push(Peer::start(recipe, self.folder(recipe)).await?);
+        for spec in &self.specs {
+            servers.push(ServerProcess::start(spec, self.data_dir(spec)).await?);
         }
         Ok(servers)
     }
@@ -94,18 +98,18 @@ impl<'a> Turns<'a> {
 ///
 /// # Errors
 /// Fails if a server can be neither terminated nor killed.
-pub(crate) async fn stop_all(servers: Vec<Peer>) -> Result<()> {
+pub(crate) async fn stop_all(servers: Vec<ServerProcess>) -> Result<()> {
     for server in servers {
-        server.end().await?;
+        server.stop_or_kill().await?;
     }
     Ok(())
 }
 
 /// A load as encoded request bodies, with its total size.
 #[derive(Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct EncodedLoad {
     pub(crate) name: String,
-    pub(crate) senders: Vec<Arc<[Vec<u8>]>>,
+    pub(crate) bodies_by_client: Vec<Arc<[Vec<u8>]>>,
     /// Number of log lines or spans.
     pub(crate) items: u64,
     /// Total size of the log lines, or of the request bodies for spans.
@@ -114,7 +118,7 @@ pub(crate) struct Load {
 
 /// Measurements of writing one load to one server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Written {
+pub(crate) struct IngestResult {
     pub(crate) server: &'static str,
     pub(crate) load: String,
     pub(crate) items: u64,
@@ -134,74 +138,76 @@ pub(crate) struct Written {
 
 /// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Asked {
+pub(crate) struct QueryTiming {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
     pub(crate) load: String,
     pub(crate) wall_ms: Vec<f64>,
     /// Server CPU time per run.
     pub(crate) cpu_ms: f64,
-    pub(crate) said: Said,
+    #[serde(rename = "said")]
+    pub(crate) digest: ResultDigest,
     /// Whether all servers returned the same result.
     pub(crate) agrees: bool,
 }
 
 /// All measurements of a part.
 #[derive(Debug, Default)]
-pub(crate) struct Results {
-    pub(crate) written: Vec<Written>,
-    pub(crate) asked: Vec<Asked>,
+pub(crate) struct ComparisonResults {
+    pub(crate) ingest_results: Vec<IngestResult>,
+    pub(crate) query_timings: Vec<QueryTiming>,
 }
 
 /// Writes the load to a server, flushes and compacts its data, and stops it.
-async fn write(server: Peer, load: &Load) -> Result<Written> {
+async fn measure_ingest(server: ServerProcess, load: &EncodedLoad) -> Result<IngestResult> {
     let pid = server.pid();
-    let (started, cpu, machine) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_s());
-    let mut taken = send(&server, load).await.with_context(|| server.process.log())?;
-    let (wall_s, cpu_s) = (started.elapsed().as_secs_f64(), proc::cpu_s(pid)? - cpu);
-    let others_s = proc::machine_s() - machine - cpu_s;
-    server.settle().await?;
-    let (settled_cpu_s, memory) = (proc::cpu_s(pid)? - cpu, proc::memory(pid)?);
-    taken.sort_by(f64::total_cmp);
-    let at = |share: f64| {
-        let place = (taken.len().saturating_sub(1) as f64 * share).round() as usize;
-        taken.get(place).copied().unwrap_or(f64::NAN)
+    let (started, cpu_before, machine_before) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_cpu_s());
+    let mut latencies_ms = send_load(&server, load).await.with_context(|| server.process.log())?;
+    let (wall_s, cpu_s) = (started.elapsed().as_secs_f64(), proc::cpu_s(pid)? - cpu_before);
+    let others_s = proc::machine_cpu_s() - machine_before - cpu_s;
+    server.flush_and_compact().await?;
+    let (settled_cpu_s, memory) = (proc::cpu_s(pid)? - cpu_before, proc::memory(pid)?);
+    latencies_ms.sort_by(f64::total_cmp);
+    let percentile = |quantile: f64| {
+        let index = (latencies_ms.len().saturating_sub(1) as f64 * quantile).round() as usize;
+        latencies_ms.get(index).copied().unwrap_or(f64::NAN)
     };
-    Ok(Written {
-        server: server.recipe.name,
+    Ok(IngestResult {
+        server: server.spec.name,
         load: load.name.clone(),
         items: load.items,
         bytes: load.bytes,
         wall_s,
         cpu_s,
         settled_cpu_s,
-        ack_p50_ms: at(0.5),
-        ack_p99_ms: at(0.99),
-        highest_memory_bytes: memory.highest,
+        ack_p50_ms: percentile(0.5),
+        ack_p99_ms: percentile(0.99),
+        highest_memory_bytes: memory.peak,
         disk_bytes: server.stop().await?,
         others_s,
     })
 }
 
 /// Sends the bodies of all clients concurrently, and returns the latency of each request in milliseconds.
-async fn send(server: &Peer, load: &Load) -> Result<Vec<f64>> {
-    let (mut senders, mut taken) = (JoinSet::new(), Vec::new());
-    for bodies in &load.senders {
-        let ((client, path), bodies) = (server.door(), Arc::clone(bodies));
-        senders.spawn(async move {
-            let mut taken = Vec::with_capacity(bodies.len());
+async fn send_load(server: &ServerProcess, load: &EncodedLoad) -> Result<Vec<f64>> {
+    let (mut clients, mut latencies_ms) = (JoinSet::new(), Vec::new());
+    for bodies in &load.bodies_by_client {
+        let ((client, path), bodies) = (server.ingest_client(), Arc::clone(bodies));
+        clients.spawn(async move {
+            let mut latencies_ms = Vec::with_capacity(bodies.len());
             for body in bodies.iter() {
                 let started = Instant::now();
-                post(&client, path, &[("Content-Type", "application/x-protobuf")], body.clone()).await?;
-                taken.push(started.elapsed().as_secs_f64() * 1e3);
+                post_with_retry(&client, path, &[("Content-Type", "application/x-protobuf")], body.clone())
+                    .await?;
+                latencies_ms.push(started.elapsed().as_secs_f64() * 1e3);
             }
-            anyhow::Ok(taken)
+            anyhow::Ok(latencies_ms)
         });
     }
-    while let Some(sent) = senders.join_next().await {
-        taken.extend(sent.context("a sender panicked")??);
+    while let Some(joined) = clients.join_next().await {
+        latencies_ms.extend(joined.context("a client task panicked")??);
     }
-    Ok(taken)
+    Ok(latencies_ms)
 }
 
 /// Times a query on all servers and compares their results. Wall time is measured with the servers
@@ -209,56 +215,56 @@ async fn send(server: &Peer, load: &Load) -> Result<Vec<f64>> {
 ///
 /// # Errors
 /// Fails if a query fails or its response cannot be parsed.
-pub(crate) async fn ask_all(
-    servers: &[Peer],
-    (query, load, asks): (&'static str, &str, usize),
-    ask: impl AsyncFn(&Peer) -> Result<(f64, Said)>,
-) -> Result<Vec<Asked>> {
-    let mut all: Vec<Asked> = Vec::new();
+pub(crate) async fn compare_query(
+    servers: &[ServerProcess],
+    (query, load, query_runs): (&'static str, &str, usize),
+    run_query: impl AsyncFn(&ServerProcess) -> Result<(f64, ResultDigest)>,
+) -> Result<Vec<QueryTiming>> {
+    let mut timings: Vec<QueryTiming> = Vec::new();
     for server in servers {
-        let mut said = ask(server).await?.1;
-        for _ in 1..UNCOUNTED {
-            said = ask(server).await?.1;
+        let mut digest = run_query(server).await?.1;
+        for _ in 1..WARMUP_RUNS {
+            digest = run_query(server).await?.1;
         }
-        let (server, load) = (server.recipe.name, load.to_owned());
-        all.push(Asked { query, server, load, wall_ms: vec![], cpu_ms: 0.0, said, agrees: true });
+        let (server, load) = (server.spec.name, load.to_owned());
+        timings.push(QueryTiming { query, server, load, wall_ms: vec![], cpu_ms: 0.0, digest, agrees: true });
     }
-    for _ in 0..asks {
-        for (server, asked) in servers.iter().zip(&mut all) {
-            asked.wall_ms.push(ask(server).await?.0);
+    for _ in 0..query_runs {
+        for (server, timing) in servers.iter().zip(&mut timings) {
+            timing.wall_ms.push(run_query(server).await?.0);
         }
     }
-    for (server, asked) in servers.iter().zip(&mut all) {
+    for (server, timing) in servers.iter().zip(&mut timings) {
         let pid = server.pid();
-        let (before, started, mut times) = (proc::cpu_s(pid)?, Instant::now(), 0_u32);
-        while times < IN_A_ROW && started.elapsed() < IN_A_ROW_FOR {
-            ask(server).await?;
-            times += 1;
+        let (cpu_before, started, mut runs) = (proc::cpu_s(pid)?, Instant::now(), 0_u32);
+        while runs < MAX_CPU_RUNS && started.elapsed() < MAX_CPU_RUNS_DURATION {
+            run_query(server).await?;
+            runs += 1;
         }
-        asked.cpu_ms = (proc::cpu_s(pid)? - before) * 1e3 / f64::from(times);
+        timing.cpu_ms = (proc::cpu_s(pid)? - cpu_before) * 1e3 / f64::from(runs);
     }
-    let said: Vec<_> = all.iter().map(|asked| (asked.server, asked.said)).collect();
-    if said.windows(2).any(|pair| !pair[0].1.agrees(pair[1].1)) {
-        crate::say(&format!("{query}: the answers differ: {said:?}"));
-        all.iter_mut().for_each(|asked| asked.agrees = false);
+    let digests: Vec<_> = timings.iter().map(|timing| (timing.server, timing.digest)).collect();
+    if digests.windows(2).any(|pair| !pair[0].1.matches(pair[1].1)) {
+        crate::print_progress(&format!("{query}: the results differ: {digests:?}"));
+        timings.iter_mut().for_each(|timing| timing.agrees = false);
     }
-    crate::say(&report::asked(query, &all));
-    Ok(all)
+    crate::print_progress(&report::format_query_progress(query, &timings));
+    Ok(timings)
 }
 
 /// Sends a GET request, and returns its latency in milliseconds and the response body.
 ///
 /// # Errors
 /// Fails if the request fails or the response has an error status.
-pub(crate) async fn get(
-    client: &Client,
+pub(crate) async fn timed_get(
+    client: &TestClient,
     path: &str,
     parameters: &[(&str, String)],
 ) -> Result<(f64, Vec<u8>)> {
     let parameters: Vec<(&str, &str)> =
         parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let started = Instant::now();
-    let answer = client.get(path, &parameters).await?;
-    let taken = started.elapsed().as_secs_f64() * 1e3;
-    Ok((taken, answer.success().with_context(|| path.to_owned())?.body))
+    let response = client.get(path, &parameters).await?;
+    let latency_ms = started.elapsed().as_secs_f64() * 1e3;
+    Ok((latency_ms, response.success().with_context(|| path.to_owned())?.body))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::{Arg, ArgAction, Command, value_parser};
 
-use crate::load::{Scenario, Wire};
+use crate::load::{LoadScenario, WriteProtocol};
 
 pub(crate) fn command() -> Command {
     let list = |name: &'static str, default: &'static str, help: &'static str| {
@@ -17,67 +17,78 @@ pub(crate) fn command() -> Command {
     let path = |name: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_parser(value_parser!(PathBuf)).required(true).help(help)
     };
-    let program = |name: &'static str, help: &'static str| {
+    let binary = |name: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_parser(value_parser!(PathBuf)).default_value(name).help(help)
     };
     let switch = |name: &'static str, help: &'static str| {
         Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
     };
     Command::new("tricord-bench")
-        .about("Tricord beside VictoriaMetrics and Prometheus: load, queries, memory, restart")
+        .about("Benchmarks Tricord against other backends: ingestion, queries, memory and restart time")
         .subcommand_negates_reqs(true)
         .subcommand(
             Command::new("flood")
                 .hide(true)
                 .args([Arg::new("server").required(true), Arg::new("tenant").required(true)]),
         )
-        .arg(path("tricord", "the binary to measure"))
-        .arg(path("dir", "where data and results go; folders of servers in it are replaced"))
-        .arg(list("servers", "tricord,victoria-metrics,prometheus", "which servers, by turns"))
+        .arg(path("tricord", "path of the Tricord binary to benchmark"))
+        .arg(path("dir", "directory for data and results; existing server data in it is replaced"))
+        .arg(list("servers", "tricord,victoria-metrics,prometheus", "metrics servers to benchmark"))
         .arg(list(
             "parts",
             "ingest,query,cold,month,million,window,copies,cluster,growth,lists,churn",
-            "what is measured",
+            "benchmarks to run; logs, traces, tenants and rules run only if listed",
         ))
-        .arg(list("scenarios", "A,B", "loads of part ingest"))
-        .arg(list("wires", "v1,v2,otlp", "how they are sent; the peers take v1 only"))
+        .arg(list("scenarios", "A,B", "load scenarios for the ingest part"))
+        .arg(list(
+            "wires",
+            "v1,v2,otlp",
+            "write protocols for the ingest part; servers other than Tricord receive only v1",
+        ))
         .arg(count(
             "rounds",
             "5",
-            "rounds of writing per server (three at most in part window) and step of growth, and of quiet and flood in part tenants",
+            "ingestion rounds per server (at most three in the window part), rounds per step in the \
+             growth part, and flood phases in the tenants part",
         ))
-        .arg(count("asks", "11", "questions per query and server"))
+        .arg(count("asks", "11", "timed runs per query and server"))
         .arg(count(
             "series",
             "1000000",
-            "series of the day of part lists, and of the last step of part growth",
+            "number of series in the lists part, and in the last step of the growth part",
         ))
-        .arg(program("victoria-metrics", "the peers for metrics: a path, or a name on PATH"))
-        .arg(program("prometheus", "the same"))
-        .arg(program("victoria-logs", "the peers of part logs, which are left out where they are missing"))
-        .arg(program("loki", "the same"))
-        .arg(program("victoria-traces", "the peers of part traces"))
-        .arg(program("tempo", "the same"))
-        .arg(count("spans", "10000000", "spans of part traces"))
+        .arg(binary("victoria-metrics", "VictoriaMetrics binary: a path, or a name on PATH"))
+        .arg(binary("prometheus", "Prometheus binary: a path, or a name on PATH"))
+        .arg(binary("victoria-logs", "VictoriaLogs binary for the logs part; skipped if not found"))
+        .arg(binary("loki", "Loki binary for the logs part; skipped if not found"))
+        .arg(binary("victoria-traces", "VictoriaTraces binary for the traces part; skipped if not found"))
+        .arg(binary("tempo", "Tempo binary for the traces part; skipped if not found"))
+        .arg(count("spans", "10000000", "number of spans in the traces part"))
         .arg(
-            list("services", "8,80", "numbers of services of part traces").value_parser(value_parser!(usize)),
-        )
-        .arg(count("megabytes", "1000", "text of the lines of part logs"))
-        .arg(count("hours", "6", "the time over which they are spread"))
-        .arg(
-            list("streams", "10,1000,50000", "numbers of streams of part logs")
+            list("services", "8,80", "service counts for the traces part, one load each")
                 .value_parser(value_parser!(usize)),
         )
-        .arg(switch("keep", "leave the folders of parts million and window, to look at them"))
-        .arg(switch("no-wait", "do not wait for a quiet machine: quicker, and figures vary more"))
+        .arg(count("megabytes", "1000", "total size of the log lines in the logs part, in MB"))
+        .arg(count("hours", "6", "time range of the log lines in the logs part, in hours"))
+        .arg(
+            list("streams", "10,1000,50000", "stream counts for the logs part, one load each")
+                .value_parser(value_parser!(usize)),
+        )
+        .arg(switch("keep", "keep the data directories of the million and window parts"))
+        .arg(switch(
+            "no-wait",
+            "do not wait for an idle machine before each round; faster, but results vary more",
+        ))
 }
 
-pub(crate) fn scenario(name: &str) -> Result<Scenario> {
-    let found = [Scenario::A, Scenario::B].into_iter().find(|scenario| scenario.name == name);
-    found.with_context(|| format!("no scenario named {name}: A or B"))
+pub(crate) fn parse_scenario(name: &str) -> Result<LoadScenario> {
+    let found = [LoadScenario::A, LoadScenario::B].into_iter().find(|scenario| scenario.name == name);
+    found.with_context(|| format!("unknown scenario {name}; expected A or B"))
 }
 
-pub(crate) fn wire(name: &str) -> Result<Wire> {
-    let found = [Wire::V1, Wire::V2, Wire::Otlp].into_iter().find(|wire| wire.name() == name);
-    found.with_context(|| format!("no wire named {name}: v1, v2 or otlp"))
+pub(crate) fn parse_protocol(name: &str) -> Result<WriteProtocol> {
+    let found = [WriteProtocol::V1, WriteProtocol::V2, WriteProtocol::Otlp]
+        .into_iter()
+        .find(|protocol| protocol.name() == name);
+    found.with_context(|| format!("unknown write protocol {name}; expected v1, v2 or otlp"))
 }

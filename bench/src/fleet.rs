@@ -10,28 +10,28 @@ use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use tricord_testkit::prompb::{Label, TimeSeries};
 
-pub(crate) use self::high_cardinality::Crowd;
+pub(crate) use self::high_cardinality::HostGroup;
 
 pub(crate) const SERIES_PER_HOST: usize = 200;
 
 const MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
 const CPUS: usize = 8;
 const DISKS: [&str; 4] = ["nvme0n1", "nvme1n1", "sda", "sdb"];
-const LINKS: [&str; 4] = ["eth0", "eth1", "lo", "docker0"];
+const NETWORK_DEVICES: [&str; 4] = ["eth0", "eth1", "lo", "docker0"];
 const MOUNTS: [&str; 6] = ["/", "/boot", "/data", "/home", "/var", "/tmp"];
-const BOUNDS: [&str; 12] =
+const BUCKET_BOUNDS: [&str; 12] =
     ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"];
 const HANDLERS: [&str; 3] = ["/api/items", "/api/orders", "/healthz"];
 
 /// The way a series' value changes between scrapes. The payload limits the change per scrape.
 #[derive(Clone, Copy, Debug)]
-enum Course {
+enum SeriesPattern {
     /// Never changes.
     Constant,
     /// Increases in multiples of 0.01.
     Counter(f64),
     /// Increases by an integer.
-    Whole(u64),
+    IntegerCounter(u64),
     /// Random walk in multiples of 0.01.
     Gauge(f64),
     /// A cumulative histogram bucket. Increases like [`SeriesPattern::IntegerCounter`], plus the increase of
@@ -41,205 +41,233 @@ enum Course {
 
 /// One series of a host, with its current value.
 #[derive(Clone, Debug)]
-struct Line {
+struct HostSeries {
     labels: Vec<(String, String)>,
     /// The labels, encoded for remote write 1.0.
     encoded: Vec<u8>,
-    course: Course,
+    pattern: SeriesPattern,
     value: f64,
 }
 
 /// A host and the values of its latest scrape.
 #[derive(Clone, Debug)]
-pub(crate) struct Host {
-    lines: Vec<Line>,
-    random: SplitMix64,
+pub(crate) struct SimulatedHost {
+    series: Vec<HostSeries>,
+    rng: SplitMix64,
     /// Offset of this host's scrapes, as a fraction of the scrape interval.
-    shift: f64,
+    scrape_offset: f64,
 }
 
 /// Hashes a seed with the SplitMix64 finalizer.
-pub(crate) fn mix(seed: u64) -> u64 {
+pub(crate) fn mix_bits(seed: u64) -> u64 {
     let seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let seed = (seed ^ (seed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     seed ^ (seed >> 31)
 }
 
-impl Host {
+impl SimulatedHost {
     /// Creates the host with this number, which also seeds its values.
     pub(crate) fn new(number: usize) -> Self {
-        let mut host = Self::bare(number);
-        host.lines.reserve_exact(SERIES_PER_HOST);
-        host.processors(number);
-        host.disks(number);
-        host.links(number);
-        host.mounts(number);
-        host.memory(number);
-        host.service(number);
-        host.lines.truncate(SERIES_PER_HOST);
+        let mut host = Self::without_series(number);
+        host.series.reserve_exact(SERIES_PER_HOST);
+        host.add_cpu_series(number);
+        host.add_disk_series(number);
+        host.add_network_series(number);
+        host.add_filesystem_series(number);
+        host.add_system_series(number);
+        host.add_service_series(number);
+        host.series.truncate(SERIES_PER_HOST);
         host
     }
 
     /// Creates a host with its seed and scrape offset, but no series.
-    fn bare(number: usize) -> Self {
-        let seed = mix(number as u64 + 1);
+    fn without_series(number: usize) -> Self {
+        let seed = mix_bits(number as u64 + 1);
         Self {
-            lines: Vec::new(),
-            random: SplitMix64::seed_from_u64(seed),
-            shift: (seed % 1000) as f64 / 1000.0,
+            series: Vec::new(),
+            rng: SplitMix64::seed_from_u64(seed),
+            scrape_offset: (seed % 1000) as f64 / 1000.0,
         }
     }
 
-    fn first_value(&mut self, course: Course) -> f64 {
-        match course {
-            Course::Bucket(_) => 0.0,
-            _ => (self.random.next_u64() % 1_000_000) as f64,
+    fn initial_value(&mut self, pattern: SeriesPattern) -> f64 {
+        match pattern {
+            SeriesPattern::Bucket(_) => 0.0,
+            _ => (self.rng.next_u64() % 1_000_000) as f64,
         }
     }
 
-    fn add(&mut self, name: &str, number: usize, labels: &[(&str, &str)], course: Course) {
-        let mut all = vec![
+    fn add_series(&mut self, name: &str, number: usize, labels: &[(&str, &str)], pattern: SeriesPattern) {
+        let mut all_labels = vec![
             ("__name__".to_owned(), name.to_owned()),
-            ("instance".to_owned(), instance(number)),
+            ("instance".to_owned(), instance_label(number)),
             ("job".to_owned(), "node".to_owned()),
         ];
-        all.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        all.sort();
-        let value = self.first_value(course);
-        let labels = all.iter().map(|(name, value)| Label::new(name, value)).collect();
+        all_labels.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        all_labels.sort();
+        let value = self.initial_value(pattern);
+        let labels = all_labels.iter().map(|(name, value)| Label::new(name, value)).collect();
         let encoded = TimeSeries { labels, ..TimeSeries::default() }.encode_to_vec();
-        self.lines.push(Line { labels: all, encoded, course, value });
+        self.series.push(HostSeries { labels: all_labels, encoded, pattern, value });
     }
 
-    fn processors(&mut self, number: usize) {
+    fn add_cpu_series(&mut self, number: usize) {
         for cpu in 0..CPUS {
             for mode in MODES {
-                let most = if mode == "idle" { 14.0 } else { 1.5 };
+                let max_step = if mode == "idle" { 14.0 } else { 1.5 };
                 let labels = [("cpu", &*cpu.to_string()), ("mode", mode)];
-                self.add("node_cpu_seconds_total", number, &labels, Course::Counter(most));
+                self.add_series("node_cpu_seconds_total", number, &labels, SeriesPattern::Counter(max_step));
             }
         }
     }
 
-    fn disks(&mut self, number: usize) {
+    fn add_disk_series(&mut self, number: usize) {
         for device in DISKS {
             let labels = [("device", device)];
             for name in ["node_disk_read_bytes_total", "node_disk_written_bytes_total"] {
-                self.add(name, number, &labels, Course::Whole(900_000));
+                self.add_series(name, number, &labels, SeriesPattern::IntegerCounter(900_000));
             }
             for name in ["node_disk_reads_completed_total", "node_disk_writes_completed_total"] {
-                self.add(name, number, &labels, Course::Whole(300));
+                self.add_series(name, number, &labels, SeriesPattern::IntegerCounter(300));
             }
-            self.add("node_disk_io_time_seconds_total", number, &labels, Course::Counter(3.0));
-            self.add("node_disk_io_now", number, &labels, Course::Gauge(4.0));
+            self.add_series("node_disk_io_time_seconds_total", number, &labels, SeriesPattern::Counter(3.0));
+            self.add_series("node_disk_io_now", number, &labels, SeriesPattern::Gauge(4.0));
         }
     }
 
-    fn links(&mut self, number: usize) {
-        for device in LINKS {
+    fn add_network_series(&mut self, number: usize) {
+        for device in NETWORK_DEVICES {
             let labels = [("device", device)];
             for name in ["node_network_receive_bytes_total", "node_network_transmit_bytes_total"] {
-                self.add(name, number, &labels, Course::Whole(2_000_000));
+                self.add_series(name, number, &labels, SeriesPattern::IntegerCounter(2_000_000));
             }
             for name in ["node_network_receive_packets_total", "node_network_transmit_packets_total"] {
-                self.add(name, number, &labels, Course::Whole(2_000));
+                self.add_series(name, number, &labels, SeriesPattern::IntegerCounter(2_000));
             }
             for name in ["node_network_receive_errs_total", "node_network_transmit_errs_total"] {
-                self.add(name, number, &labels, Course::Constant);
+                self.add_series(name, number, &labels, SeriesPattern::Constant);
             }
         }
     }
 
-    fn mounts(&mut self, number: usize) {
+    fn add_filesystem_series(&mut self, number: usize) {
         for mountpoint in MOUNTS {
             let labels = [("mountpoint", mountpoint), ("fstype", "ext4")];
-            self.add("node_filesystem_size_bytes", number, &labels, Course::Constant);
-            self.add("node_filesystem_avail_bytes", number, &labels, Course::Gauge(4096.0));
-            self.add("node_filesystem_files_free", number, &labels, Course::Gauge(3.0));
+            self.add_series("node_filesystem_size_bytes", number, &labels, SeriesPattern::Constant);
+            self.add_series("node_filesystem_avail_bytes", number, &labels, SeriesPattern::Gauge(4096.0));
+            self.add_series("node_filesystem_files_free", number, &labels, SeriesPattern::Gauge(3.0));
         }
     }
 
-    fn memory(&mut self, number: usize) {
-        self.add("node_memory_MemTotal_bytes", number, &[], Course::Constant);
+    fn add_system_series(&mut self, number: usize) {
+        self.add_series("node_memory_MemTotal_bytes", number, &[], SeriesPattern::Constant);
         for name in ["MemAvailable", "MemFree", "Cached", "Buffers", "Active", "Inactive", "Slab", "Dirty"] {
-            self.add(&format!("node_memory_{name}_bytes"), number, &[], Course::Gauge(65_536.0));
+            self.add_series(
+                &format!("node_memory_{name}_bytes"),
+                number,
+                &[],
+                SeriesPattern::Gauge(65_536.0),
+            );
         }
         for name in ["node_load1", "node_load5", "node_load15"] {
-            self.add(name, number, &[], Course::Gauge(0.2));
+            self.add_series(name, number, &[], SeriesPattern::Gauge(0.2));
         }
         for name in ["node_boot_time_seconds", "node_os_info", "up"] {
-            self.add(name, number, &[], Course::Constant);
+            self.add_series(name, number, &[], SeriesPattern::Constant);
         }
         for name in ["node_context_switches_total", "node_intr_total", "node_forks_total"] {
-            self.add(name, number, &[], Course::Whole(90_000));
+            self.add_series(name, number, &[], SeriesPattern::IntegerCounter(90_000));
         }
-        self.add("process_cpu_seconds_total", number, &[], Course::Counter(0.4));
+        self.add_series("process_cpu_seconds_total", number, &[], SeriesPattern::Counter(0.4));
     }
 
-    fn service(&mut self, number: usize) {
+    fn add_service_series(&mut self, number: usize) {
         for handler in HANDLERS {
-            for le in BOUNDS {
+            for le in BUCKET_BOUNDS {
                 let labels = [("handler", handler), ("le", le)];
-                self.add("http_request_duration_seconds_bucket", number, &labels, Course::Bucket(40));
+                self.add_series(
+                    "http_request_duration_seconds_bucket",
+                    number,
+                    &labels,
+                    SeriesPattern::Bucket(40),
+                );
             }
             let labels = [("handler", handler)];
-            self.add("http_request_duration_seconds_sum", number, &labels, Course::Counter(5.0));
-            self.add("http_request_duration_seconds_count", number, &labels, Course::Whole(400));
+            self.add_series(
+                "http_request_duration_seconds_sum",
+                number,
+                &labels,
+                SeriesPattern::Counter(5.0),
+            );
+            self.add_series(
+                "http_request_duration_seconds_count",
+                number,
+                &labels,
+                SeriesPattern::IntegerCounter(400),
+            );
         }
-        let missing = SERIES_PER_HOST.saturating_sub(self.lines.len());
+        let missing = SERIES_PER_HOST.saturating_sub(self.series.len());
         for unit in 0..missing {
             let labels = [("name", &*format!("unit-{unit}.service"))];
-            self.add("node_systemd_unit_state", number, &labels, Course::Constant);
+            self.add_series("node_systemd_unit_state", number, &labels, SeriesPattern::Constant);
         }
     }
 
     /// Advances all series by one scrape.
     pub(crate) fn scrape(&mut self) {
-        let mut lower = 0.0;
-        for at in 0..self.lines.len() {
-            let random = self.random.next_u64();
-            let share = (random >> 11) as f64 / (1u64 << 53) as f64;
-            let line = &mut self.lines[at];
-            match line.course {
-                Course::Constant => {}
-                Course::Counter(most) => line.value = hundredths(line.value + share * most),
-                Course::Whole(most) => line.value += (random % (most + 1)) as f64,
-                Course::Gauge(most) => line.value = hundredths(line.value + (share - 0.5) * most),
-                Course::Bucket(most) => {
+        let mut cumulative_increase = 0.0;
+        for index in 0..self.series.len() {
+            let random = self.rng.next_u64();
+            let fraction = (random >> 11) as f64 / (1u64 << 53) as f64;
+            let series = &mut self.series[index];
+            match series.pattern {
+                SeriesPattern::Constant => {}
+                SeriesPattern::Counter(max_step) => {
+                    series.value = round_to_hundredths(series.value + fraction * max_step)
+                }
+                SeriesPattern::IntegerCounter(max_step) => series.value += (random % (max_step + 1)) as f64,
+                SeriesPattern::Gauge(max_step) => {
+                    series.value = round_to_hundredths(series.value + (fraction - 0.5) * max_step)
+                }
+                SeriesPattern::Bucket(max_step) => {
                     // Buckets are cumulative, so add the observations of all lower buckets.
-                    let begins = line.labels.iter().any(|(name, value)| name == "le" && value == BOUNDS[0]);
-                    lower = if begins { 0.0 } else { lower };
-                    lower += (random % (most + 1)) as f64;
-                    line.value += lower;
+                    let is_first_bucket =
+                        series.labels.iter().any(|(name, value)| name == "le" && value == BUCKET_BOUNDS[0]);
+                    cumulative_increase = if is_first_bucket { 0.0 } else { cumulative_increase };
+                    cumulative_increase += (random % (max_step + 1)) as f64;
+                    series.value += cumulative_increase;
                 }
             }
         }
     }
 
     /// Returns the timestamp of this host's scrape number `tick`.
-    pub(crate) fn time(&self, start_ms: i64, interval_ms: i64, tick: i64) -> i64 {
-        start_ms + tick * interval_ms + (self.shift * interval_ms as f64) as i64
+    pub(crate) fn scrape_time_ms(&self, start_ms: i64, interval_ms: i64, tick: i64) -> i64 {
+        start_ms + tick * interval_ms + (self.scrape_offset * interval_ms as f64) as i64
     }
 
     /// Returns the encoded labels and current value of each series in `range`.
-    pub(crate) fn encoded(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], f64)> {
-        let lines = &self.lines[range.start..range.end.min(self.lines.len())];
-        lines.iter().map(|line| (line.encoded.as_slice(), line.value))
+    pub(crate) fn encoded_values(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], f64)> {
+        let series = &self.series[range.start..range.end.min(self.series.len())];
+        series.iter().map(|series| (series.encoded.as_slice(), series.value))
     }
 
     /// Returns the labels and current value of each series in `range`.
-    pub(crate) fn lines(&self, range: Range<usize>) -> impl Iterator<Item = (&[(String, String)], f64)> {
-        let lines = &self.lines[range.start..range.end.min(self.lines.len())];
-        lines.iter().map(|line| (line.labels.as_slice(), line.value))
+    pub(crate) fn labeled_values(
+        &self,
+        range: Range<usize>,
+    ) -> impl Iterator<Item = (&[(String, String)], f64)> {
+        let series = &self.series[range.start..range.end.min(self.series.len())];
+        series.iter().map(|series| (series.labels.as_slice(), series.value))
     }
 }
 
 /// Returns the value of a host's `instance` label.
-pub(crate) fn instance(number: usize) -> String {
+pub(crate) fn instance_label(number: usize) -> String {
     format!("host-{number:05}:9100")
 }
 
-fn hundredths(value: f64) -> f64 {
+fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
@@ -248,26 +276,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_has_distinct_series_and_the_same_samples_each_time() {
-        let mut host = Host::new(7);
+    fn host_has_distinct_series_and_deterministic_samples() {
+        let mut host = SimulatedHost::new(7);
         let labels: std::collections::BTreeSet<_> =
-            host.lines(0..1_000).map(|(labels, _)| labels.to_vec()).collect();
+            host.labeled_values(0..1_000).map(|(labels, _)| labels.to_vec()).collect();
         assert_eq!(labels.len(), SERIES_PER_HOST);
-        let mut again = Host::new(7);
-        (0..3).for_each(|_| (host.scrape(), again.scrape()).0);
-        let values = |host: &Host| host.lines(0..1_000).map(|(_, value)| value).collect::<Vec<_>>();
-        assert_eq!(values(&host), values(&again));
-        assert_ne!(values(&host), values(&Host::new(8)));
+        let mut same_host = SimulatedHost::new(7);
+        (0..3).for_each(|_| (host.scrape(), same_host.scrape()).0);
+        let values =
+            |host: &SimulatedHost| host.labeled_values(0..1_000).map(|(_, value)| value).collect::<Vec<_>>();
+        assert_eq!(values(&host), values(&same_host));
+        assert_ne!(values(&host), values(&SimulatedHost::new(8)));
     }
 
     #[test]
-    fn counters_never_fall_and_buckets_hold_those_below() {
-        let mut host = Host::new(1);
-        let counters = |host: &Host| {
-            let lines = host.lines(0..SERIES_PER_HOST);
-            lines
+    fn counters_are_monotonic_and_buckets_cumulative() {
+        let mut host = SimulatedHost::new(1);
+        let counters = |host: &SimulatedHost| {
+            let series = host.labeled_values(0..SERIES_PER_HOST);
+            series
                 .filter(|(labels, _)| labels.iter().any(|(_, value)| value.ends_with("_total")))
-                .map(|line| line.1)
+                .map(|series| series.1)
                 .collect::<Vec<_>>()
         };
         for _ in 0..20 {
@@ -276,11 +305,14 @@ mod tests {
             assert!(before.iter().zip(counters(&host)).all(|(before, now)| *before <= now));
         }
         let bucket = |le: &str| {
-            let of = |labels: &[(String, String)]| {
+            let is_match = |labels: &[(String, String)]| {
                 labels.iter().any(|(_, value)| value == le)
                     && labels.iter().any(|(_, value)| value == HANDLERS[0])
             };
-            host.lines(0..SERIES_PER_HOST).find(|(labels, _)| of(labels)).map(|line| line.1).unwrap()
+            host.labeled_values(0..SERIES_PER_HOST)
+                .find(|(labels, _)| is_match(labels))
+                .map(|series| series.1)
+                .unwrap()
         };
         assert!(bucket("0.005") <= bucket("1") && bucket("1") <= bucket("+Inf"));
     }

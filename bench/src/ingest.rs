@@ -6,22 +6,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
-use crate::load::{Part, Scenario, Wire};
+use crate::load::{ConnectionLoad, LoadScenario, WriteProtocol};
 use crate::proc;
-use crate::request::Request;
-use crate::server::{Kind, Programs, Server};
+use crate::request::EncodedRequest;
+use crate::server::{MetricsServer, ServerBinaries, ServerKind};
 
 /// Number of concurrent write connections.
 pub(crate) const CONNECTIONS: usize = 4;
 /// The connections wait for each other after this many scrapes. Otherwise they could drift hours apart, and a
 /// server may reject such old samples.
-pub(crate) const TICKS_TOGETHER: i64 = 60;
+pub(crate) const SCRAPES_PER_BATCH: i64 = 60;
 
 /// Measurements of one ingestion round.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Round {
+pub(crate) struct IngestRound {
     pub(crate) server: &'static str,
     pub(crate) scenario: &'static str,
     pub(crate) wire: &'static str,
@@ -46,58 +46,67 @@ pub(crate) struct Round {
 }
 
 /// Generates the requests of a scenario batch by batch, for all connections.
-pub(crate) struct Load(Vec<Part>);
+pub(crate) struct ScenarioLoad(Vec<ConnectionLoad>);
 
 /// The requests of some consecutive scrapes, with one list per connection.
-type Stretch = Vec<Vec<Request>>;
+type RequestBatch = Vec<Vec<EncodedRequest>>;
 
-impl Load {
-    pub(crate) fn new(scenario: Scenario, wire: Wire, start_ms: i64) -> Self {
-        let part = |number| Part::new(scenario, wire, start_ms, (number, CONNECTIONS));
-        Self((0..CONNECTIONS).map(part).collect())
+impl ScenarioLoad {
+    pub(crate) fn new(scenario: LoadScenario, protocol: WriteProtocol, start_ms: i64) -> Self {
+        let connection_load =
+            |connection| ConnectionLoad::new(scenario, protocol, start_ms, (connection, CONNECTIONS));
+        Self((0..CONNECTIONS).map(connection_load).collect())
     }
 
     /// Returns the requests for the next `ticks` scrapes, or `None` at the end of the scenario.
     ///
     /// # Errors
     /// Fails if a request cannot be encoded.
-    pub(crate) fn next(&mut self, ticks: i64) -> Result<Option<Stretch>> {
-        let stretch = self.0.iter_mut().map(|part| part.next(ticks)).collect::<Result<Stretch>>()?;
-        Ok(if stretch.iter().all(Vec::is_empty) { None } else { Some(stretch) })
+    pub(crate) fn next_batch(&mut self, ticks: i64) -> Result<Option<RequestBatch>> {
+        let batch = self
+            .0
+            .iter_mut()
+            .map(|connection_load| connection_load.next_requests(ticks))
+            .collect::<Result<RequestBatch>>()?;
+        Ok(if batch.iter().all(Vec::is_empty) { None } else { Some(batch) })
     }
 }
 
 /// Builds all requests of a scenario in advance.
-fn requests(scenario: Scenario, wire: Wire, start_ms: i64) -> Result<Vec<Stretch>> {
-    let mut load = Load::new(scenario, wire, start_ms);
-    let mut stretches = Vec::new();
+fn build_all_batches(
+    scenario: LoadScenario,
+    protocol: WriteProtocol,
+    start_ms: i64,
+) -> Result<Vec<RequestBatch>> {
+    let mut load = ScenarioLoad::new(scenario, protocol, start_ms);
+    let mut batches = Vec::new();
     // The first scrape creates the series. It gets its own batch, so that its cost can be measured
     // separately.
     let mut ticks = 1;
-    while let Some(stretch) = load.next(ticks)? {
-        stretches.push(stretch);
-        ticks = TICKS_TOGETHER;
+    while let Some(batch) = load.next_batch(ticks)? {
+        batches.push(batch);
+        ticks = SCRAPES_PER_BATCH;
     }
-    Ok(stretches)
+    Ok(batches)
 }
 
 /// Statistics of acknowledged writes.
 #[derive(Default)]
-pub(crate) struct Acked {
+pub(crate) struct AckStats {
     pub(crate) samples: u64,
     /// The latency of each request.
-    taken: Vec<Duration>,
+    latencies: Vec<Duration>,
 }
 
-impl Acked {
+impl AckStats {
     /// Returns the p50 and p99 request latency in milliseconds.
-    pub(crate) fn quantiles(mut self) -> (f64, f64) {
-        self.taken.sort_unstable();
-        let at = |share: f64| {
-            let at = (self.taken.len().saturating_sub(1) as f64 * share).round() as usize;
-            self.taken.get(at).map_or(0.0, |taken| taken.as_secs_f64() * 1e3)
+    pub(crate) fn p50_and_p99_ms(mut self) -> (f64, f64) {
+        self.latencies.sort_unstable();
+        let percentile = |quantile: f64| {
+            let index = (self.latencies.len().saturating_sub(1) as f64 * quantile).round() as usize;
+            self.latencies.get(index).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
         };
-        (at(0.5), at(0.99))
+        (percentile(0.5), percentile(0.99))
     }
 }
 
@@ -105,33 +114,43 @@ impl Acked {
 ///
 /// # Errors
 /// Fails if a request is not acknowledged.
-pub(crate) async fn send(server: &Server, wire: Wire, stretch: Stretch, acked: &mut Acked) -> Result<()> {
-    send_to(&server.writer(wire), wire, stretch, acked).await
+pub(crate) async fn send_batch(
+    server: &MetricsServer,
+    protocol: WriteProtocol,
+    batch: RequestBatch,
+    acks: &mut AckStats,
+) -> Result<()> {
+    send_batch_to(&server.write_client(protocol), protocol, batch, acks).await
 }
 
 /// Like [`send_batch`], but uses the given client.
 ///
 /// # Errors
 /// Fails if a request is not acknowledged.
-pub(crate) async fn send_to(client: &Client, wire: Wire, stretch: Stretch, acked: &mut Acked) -> Result<()> {
+pub(crate) async fn send_batch_to(
+    client: &TestClient,
+    protocol: WriteProtocol,
+    batch: RequestBatch,
+    acks: &mut AckStats,
+) -> Result<()> {
     let mut connections = JoinSet::new();
-    for requests in stretch {
+    for requests in batch {
         let client = client.clone();
         connections.spawn(async move {
-            let (mut samples, mut taken) = (0, Vec::with_capacity(requests.len()));
+            let (mut samples, mut latencies) = (0, Vec::with_capacity(requests.len()));
             for request in requests {
                 let started = Instant::now();
-                Server::write(&client, wire, request.body).await?;
-                taken.push(started.elapsed());
+                MetricsServer::write(&client, protocol, request.body).await?;
+                latencies.push(started.elapsed());
                 samples += request.samples;
             }
-            anyhow::Ok((samples, taken))
+            anyhow::Ok((samples, latencies))
         });
     }
-    while let Some(sent) = connections.join_next().await {
-        let (samples, taken) = sent.context("a sender panicked")??;
-        acked.samples += samples;
-        acked.taken.extend(taken);
+    while let Some(joined) = connections.join_next().await {
+        let (samples, latencies) = joined.context("a client task panicked")??;
+        acks.samples += samples;
+        acks.latencies.extend(latencies);
     }
     Ok(())
 }
@@ -141,48 +160,49 @@ pub(crate) async fn send_to(client: &Client, wire: Wire, stretch: Stretch, acked
 ///
 /// # Errors
 /// Fails if the server does not start or does not acknowledge every sample.
-pub(crate) async fn round(
-    kind: Kind,
-    programs: &Programs,
-    data: &Path,
-    (scenario, wire): (Scenario, Wire),
+pub(crate) async fn run_round(
+    kind: ServerKind,
+    binaries: &ServerBinaries,
+    data_dir: &Path,
+    (scenario, protocol): (LoadScenario, WriteProtocol),
     start_ms: i64,
-    settle: bool,
-) -> Result<(Server, Round)> {
-    if data.exists() {
-        std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
+    should_compact: bool,
+) -> Result<(MetricsServer, IngestRound)> {
+    if data_dir.exists() {
+        std::fs::remove_dir_all(data_dir).with_context(|| format!("cannot remove {}", data_dir.display()))?;
     }
-    let requests = tokio::task::spawn_blocking(move || requests(scenario, wire, start_ms)).await??;
-    let server = Server::start(kind, programs, data).await?;
+    let requests =
+        tokio::task::spawn_blocking(move || build_all_batches(scenario, protocol, start_ms)).await??;
+    let server = MetricsServer::start(kind, binaries, data_dir).await?;
     let pid = server.pid();
-    let (started, cpu, machine) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_s());
-    let (mut acked, mut first_s) = (Acked::default(), None);
-    for stretch in requests {
-        send(&server, wire, stretch, &mut acked).await.with_context(|| server.process.log())?;
-        first_s.get_or_insert(proc::cpu_s(pid)? - cpu);
+    let (started, cpu_before, machine_before) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_cpu_s());
+    let (mut acks, mut first_scrape_cpu_s) = (AckStats::default(), None);
+    for batch in requests {
+        send_batch(&server, protocol, batch, &mut acks).await.with_context(|| server.process.log())?;
+        first_scrape_cpu_s.get_or_insert(proc::cpu_s(pid)? - cpu_before);
     }
-    let (wall_s, cpu_s) = (started.elapsed().as_secs_f64(), proc::cpu_s(pid)? - cpu);
-    let others_s = proc::machine_s() - machine - cpu_s;
+    let (wall_s, cpu_s) = (started.elapsed().as_secs_f64(), proc::cpu_s(pid)? - cpu_before);
+    let others_s = proc::machine_cpu_s() - machine_before - cpu_s;
     let memory = proc::memory(pid)?;
-    let disk_bytes = if settle { Some(server.settle().await?) } else { None };
-    let samples = acked.samples;
-    let (ack_p50_ms, ack_p99_ms) = acked.quantiles();
+    let disk_bytes = if should_compact { Some(server.flush_and_compact().await?) } else { None };
+    let samples = acks.samples;
+    let (ack_p50_ms, ack_p99_ms) = acks.p50_and_p99_ms();
     if samples != scenario.samples() {
-        bail!("{samples} samples were acknowledged of {}", scenario.samples());
+        bail!("the server acknowledged {samples} of {} samples", scenario.samples());
     }
-    let round = Round {
+    let round = IngestRound {
         server: kind.name(),
         scenario: scenario.name,
-        wire: wire.name(),
+        wire: protocol.name(),
         samples,
         wall_s,
         cpu_s,
         cpu_s_per_million: cpu_s * 1e6 / samples as f64,
-        new_series_us: first_s.unwrap_or_default() * 1e6 / scenario.series as f64,
+        new_series_us: first_scrape_cpu_s.unwrap_or_default() * 1e6 / scenario.series as f64,
         samples_per_s: samples as f64 / wall_s,
         ack_p50_ms,
         ack_p99_ms,
-        highest_memory_bytes: memory.highest,
+        highest_memory_bytes: memory.peak,
         anonymous_bytes_per_series: memory.anonymous as f64 / scenario.series as f64,
         disk_bytes,
         disk_bytes_per_sample: disk_bytes.map(|bytes| bytes as f64 / samples as f64),

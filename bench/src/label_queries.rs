@@ -5,23 +5,23 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::ingest::{self, Acked, CONNECTIONS};
-use crate::load::Wire;
-use crate::pods::{self, Renewed, SERIES_PER_POD};
+use crate::ingest::{self, AckStats, CONNECTIONS};
+use crate::load::WriteProtocol;
+use crate::pods::{self, ChurningPods, SERIES_PER_POD};
 use crate::proc;
-use crate::queries::{self, Query};
-use crate::server::{Kind, Programs, Server};
+use crate::queries::{self, MetricsQuery};
+use crate::server::{MetricsServer, ServerBinaries, ServerKind};
 
-const TICKS: i64 = 144;
-const INTERVAL_MS: i64 = 600_000;
+const SCRAPES_PER_DAY: i64 = 144;
+const SCRAPE_INTERVAL_MS: i64 = 600_000;
 /// Each pod lives for half an hour.
-const LIFE: i64 = 3;
+const POD_LIFETIME_SCRAPES: i64 = 3;
 /// The `limit` parameter that Grafana sends.
-const LIMIT: &str = "40000";
+const RESULT_LIMIT: &str = "40000";
 
 /// Measurements of writing the day to one server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Day {
+pub(crate) struct DayIngestStats {
     pub(crate) server: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) series: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Day {
 
 /// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Asked {
+pub(crate) struct LabelQueryTiming {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
     pub(crate) kind: &'static str,
@@ -49,15 +49,19 @@ pub(crate) struct Asked {
 }
 
 /// Returns the length of the simulated day.
-pub(crate) const fn span_ms() -> i64 {
-    TICKS * INTERVAL_MS
+pub(crate) const fn duration_ms() -> i64 {
+    SCRAPES_PER_DAY * SCRAPE_INTERVAL_MS
 }
 
 /// Returns pods that produce about `series` distinct series over the day.
-fn renewed(series: usize) -> Renewed {
-    let mut renewed = Renewed { series: 0, life: LIFE, first: LIFE };
-    renewed.series = (series / (TICKS / LIFE) as usize).max(1);
-    renewed
+fn churning_pods(series: usize) -> ChurningPods {
+    let mut pods = ChurningPods {
+        series: 0,
+        lifetime_scrapes: POD_LIFETIME_SCRAPES,
+        first_replacement: POD_LIFETIME_SCRAPES,
+    };
+    pods.series = (series / (SCRAPES_PER_DAY / POD_LIFETIME_SCRAPES) as usize).max(1);
+    pods
 }
 
 /// Writes a day with about `series` distinct series to a new server, and returns the running server with the
@@ -65,33 +69,35 @@ fn renewed(series: usize) -> Renewed {
 ///
 /// # Errors
 /// Fails if the server does not start or rejects a request.
-pub(crate) async fn write(
-    kind: Kind,
-    programs: &Programs,
-    data: &Path,
+pub(crate) async fn write_day(
+    kind: ServerKind,
+    binaries: &ServerBinaries,
+    data_dir: &Path,
     series: usize,
     start_ms: i64,
-) -> Result<(Server, Day)> {
-    if data.exists() {
-        std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
+) -> Result<(MetricsServer, DayIngestStats)> {
+    if data_dir.exists() {
+        std::fs::remove_dir_all(data_dir).with_context(|| format!("cannot remove {}", data_dir.display()))?;
     }
-    let renewed = renewed(series);
-    let server = Server::start(kind, programs, data).await?;
-    let mut acked = Acked::default();
-    for tick in 0..TICKS {
-        let t_ms = start_ms + tick * INTERVAL_MS;
-        let stretch = tokio::task::spawn_blocking(move || renewed.scrape(tick, t_ms, CONNECTIONS)).await??;
-        ingest::send(&server, Wire::V1, stretch, &mut acked).await.with_context(|| server.process.log())?;
+    let pods = churning_pods(series);
+    let server = MetricsServer::start(kind, binaries, data_dir).await?;
+    let mut acks = AckStats::default();
+    for tick in 0..SCRAPES_PER_DAY {
+        let t_ms = start_ms + tick * SCRAPE_INTERVAL_MS;
+        let batch = tokio::task::spawn_blocking(move || pods.scrape(tick, t_ms, CONNECTIONS)).await??;
+        ingest::send_batch(&server, WriteProtocol::V1, batch, &mut acks)
+            .await
+            .with_context(|| server.process.log())?;
     }
-    let disk_bytes = server.settle().await.with_context(|| server.process.log())?;
+    let disk_bytes = server.flush_and_compact().await.with_context(|| server.process.log())?;
     let memory = proc::memory(server.pid())?;
-    let day = Day {
+    let day = DayIngestStats {
         server: kind.name(),
         kind: "day",
-        series: renewed.distinct(TICKS),
-        samples: acked.samples,
+        series: pods.distinct_series(SCRAPES_PER_DAY),
+        samples: acks.samples,
         cpu_s: proc::cpu_s(server.pid())?,
-        highest_memory_bytes: memory.highest,
+        highest_memory_bytes: memory.peak,
         anonymous_bytes: memory.anonymous,
         disk_bytes,
     };
@@ -99,55 +105,55 @@ pub(crate) async fn write(
 }
 
 /// Returns the queries for the day that starts at `start_ms`.
-pub(crate) fn questions(series: usize, start_ms: i64) -> Vec<Query> {
-    let (start, end) = (start_ms / 1000, (start_ms + span_ms() - INTERVAL_MS) / 1000);
-    let list = |name, path, more: &[(&'static str, &str)]| {
+pub(crate) fn build_queries(series: usize, start_ms: i64) -> Vec<MetricsQuery> {
+    let (start, end) = (start_ms / 1000, (start_ms + duration_ms() - SCRAPE_INTERVAL_MS) / 1000);
+    let list = |name, path, extra: &[(&'static str, &str)]| {
         let mut parameters = vec![("start", start.to_string()), ("end", end.to_string())];
-        parameters.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        Query { name, path, parameters }
+        parameters.extend(extra.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        MetricsQuery { name, path, parameters }
     };
-    let at_end = |name, path, more: &[(&'static str, &str)]| {
+    let instant = |name, path, extra: &[(&'static str, &str)]| {
         let mut parameters = vec![("time", end.to_string())];
-        parameters.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        Query { name, path, parameters }
+        parameters.extend(extra.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        MetricsQuery { name, path, parameters }
     };
-    let pods = renewed(series).distinct(TICKS) / SERIES_PER_POD;
-    let one_pod = format!("{{pod=\"{}\"}}", pods::pod(pods / 2));
-    let of_team = format!("{{namespace=\"{}\"}}", pods::namespace(7));
-    let of_service = format!("http_requests_total{{job=\"{}\"}}", pods::workload(7));
+    let pod_count = churning_pods(series).distinct_series(SCRAPES_PER_DAY) / SERIES_PER_POD;
+    let one_pod = format!("{{pod=\"{}\"}}", pods::pod_name(pod_count / 2));
+    let namespace_selector = format!("{{namespace=\"{}\"}}", pods::namespace_name(7));
+    let service_selector = format!("http_requests_total{{job=\"{}\"}}", pods::workload_name(7));
     let (names, pod, jobs) =
         ("/api/v1/label/__name__/values", "/api/v1/label/pod/values", "/api/v1/label/job/values");
-    let limit = ("limit", LIMIT);
+    let limit = ("limit", RESULT_LIMIT);
     vec![
         list("labels", "/api/v1/labels", &[limit]),
-        list("labels of a namespace", "/api/v1/labels", &[("match[]", &of_team), limit]),
+        list("labels of a namespace", "/api/v1/labels", &[("match[]", &namespace_selector), limit]),
         list("values of __name__", names, &[limit]),
-        list("values of __name__ in a namespace", names, &[("match[]", &of_team), limit]),
-        list("values of job, by a metric", jobs, &[("match[]", "up"), limit]),
+        list("values of __name__ in a namespace", names, &[("match[]", &namespace_selector), limit]),
+        list("values of job for a metric", jobs, &[("match[]", "up"), limit]),
         list("values of pod, limit 40,000", pod, &[limit]),
-        list("values of pod, all", pod, &[]),
-        list("values of pod, of a service's metric", pod, &[("match[]", &of_service), limit]),
-        list("values of pod, by a metric", pod, &[("match[]", "up"), limit]),
+        list("values of pod, no limit", pod, &[]),
+        list("values of pod for a service's metric", pod, &[("match[]", &service_selector), limit]),
+        list("values of pod for a metric", pod, &[("match[]", "up"), limit]),
         list("series of a pod", "/api/v1/series", &[("match[]", &one_pod), limit]),
-        list("series of a service's metric", "/api/v1/series", &[("match[]", &of_service), limit]),
+        list("series of a service's metric", "/api/v1/series", &[("match[]", &service_selector), limit]),
         list("series of a metric", "/api/v1/series", &[("match[]", "up"), limit]),
         list("series of any name", "/api/v1/series", &[("match[]", r#"{__name__=~".+"}"#), limit]),
-        at_end(
-            "count by name, now",
+        instant(
+            "count by name, instant",
             "/api/v1/query",
             &[("query", r#"count by (__name__) ({__name__=~".+"})"#)],
         ),
-        at_end("status/tsdb", "/api/v1/status/tsdb", &[]),
-        at_end("cardinality/label_names", "/api/v1/cardinality/label_names", &[]),
-        at_end(
+        instant("status/tsdb", "/api/v1/status/tsdb", &[]),
+        instant("cardinality/label_names", "/api/v1/cardinality/label_names", &[]),
+        instant(
             "cardinality/label_values of __name__ and pod",
             "/api/v1/cardinality/label_values",
             &[("label_names[]", "__name__"), ("label_names[]", "pod")],
         ),
-        at_end(
+        instant(
             "cardinality/active_series of a service",
             "/api/v1/cardinality/active_series",
-            &[("selector", &format!("{{job=\"{}\"}}", pods::workload(7)))],
+            &[("selector", &format!("{{job=\"{}\"}}", pods::workload_name(7)))],
         ),
     ]
 }
@@ -157,21 +163,25 @@ pub(crate) fn questions(series: usize, start_ms: i64) -> Vec<Query> {
 ///
 /// # Errors
 /// Fails if the query fails or the server's memory usage cannot be read.
-pub(crate) async fn ask(server: &Server, query: &Query, asks: usize) -> Result<Option<Asked>> {
-    if server.kind != Kind::Tricord && query.path.contains("/cardinality/")
-        || server.kind == Kind::Prometheus && query.path.contains("/status/")
+pub(crate) async fn time_query(
+    server: &MetricsServer,
+    query: &MetricsQuery,
+    query_runs: usize,
+) -> Result<Option<LabelQueryTiming>> {
+    if server.kind != ServerKind::Tricord && query.path.contains("/cardinality/")
+        || server.kind == ServerKind::Prometheus && query.path.contains("/status/")
     {
         return Ok(None);
     }
     let (client, pid) = (server.client(), server.pid());
-    proc::forget_highest(pid)?;
-    let before = proc::memory(pid)?.highest;
-    let (first_ms, items) = queries::ask(&client, server.kind, query).await?;
-    let mut wall_ms = Vec::with_capacity(asks);
-    for _ in 0..asks {
-        wall_ms.push(queries::ask(&client, server.kind, query).await?.0);
+    proc::reset_peak_memory(pid)?;
+    let memory_before = proc::memory(pid)?.peak;
+    let (first_ms, items) = queries::run_query(&client, server.kind, query).await?;
+    let mut wall_ms = Vec::with_capacity(query_runs);
+    for _ in 0..query_runs {
+        wall_ms.push(queries::run_query(&client, server.kind, query).await?.0);
     }
-    let grew_bytes = proc::memory(pid)?.highest.saturating_sub(before);
+    let grew_bytes = proc::memory(pid)?.peak.saturating_sub(memory_before);
     let (query, server) = (query.name, server.kind.name());
-    Ok(Some(Asked { query, server, kind: "lists", items, first_ms, wall_ms, grew_bytes }))
+    Ok(Some(LabelQueryTiming { query, server, kind: "lists", items, first_ms, wall_ms, grew_bytes }))
 }

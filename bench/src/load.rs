@@ -12,15 +12,15 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use tricord_model::{Labels, Points, Sample};
+use tricord_model::{Labels, Sample, SeriesPoints};
 use tricord_testkit::{prompb, remote_write_v2_body};
 
-use crate::fleet::{Host, SERIES_PER_HOST, instance};
-use crate::request::{Request, SAMPLES_PER_REQUEST};
+use crate::fleet::{SERIES_PER_HOST, SimulatedHost, instance_label};
+use crate::request::{EncodedRequest, SAMPLES_PER_REQUEST};
 
 /// The protocol that samples are written with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wire {
+pub(crate) enum WriteProtocol {
     /// Remote write 1.0.
     V1,
     /// Remote write 2.0.
@@ -29,7 +29,7 @@ pub(crate) enum Wire {
     Otlp,
 }
 
-impl Wire {
+impl WriteProtocol {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::V1 => "v1",
@@ -54,14 +54,14 @@ impl Wire {
 
 /// The size of a load: `series` series, scraped `ticks` times at `interval_ms`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scenario {
+pub(crate) struct LoadScenario {
     pub(crate) name: &'static str,
     pub(crate) series: usize,
     pub(crate) ticks: i64,
     pub(crate) interval_ms: i64,
 }
 
-impl Scenario {
+impl LoadScenario {
     /// 10,000 series over six hours. The query benchmarks also use this data.
     pub(crate) const A: Self = Self { name: "A", series: 10_000, ticks: 1_440, interval_ms: 15_000 };
     /// 100,000 series over half an hour.
@@ -79,52 +79,58 @@ impl Scenario {
     }
 
     /// Returns the time range that the scenario covers.
-    pub(crate) fn span_ms(self) -> i64 {
+    pub(crate) fn duration_ms(self) -> i64 {
         self.ticks * self.interval_ms
     }
 }
 
 /// One connection's share of a scenario: the scrapes of a subset of the hosts, in time order.
-pub(crate) struct Part {
-    hosts: Vec<(usize, Host)>,
-    scenario: Scenario,
-    wire: Wire,
+pub(crate) struct ConnectionLoad {
+    hosts: Vec<(usize, SimulatedHost)>,
+    scenario: LoadScenario,
+    protocol: WriteProtocol,
     start_ms: i64,
     tick: i64,
 }
 
-impl Part {
+impl ConnectionLoad {
     /// Creates the load for one of `connections` connections. Hosts are assigned round-robin.
-    pub(crate) fn new(scenario: Scenario, wire: Wire, start_ms: i64, (number, of): (usize, usize)) -> Self {
+    pub(crate) fn new(
+        scenario: LoadScenario,
+        protocol: WriteProtocol,
+        start_ms: i64,
+        (connection, connections): (usize, usize),
+    ) -> Self {
         let hosts = scenario.series.div_ceil(SERIES_PER_HOST);
-        let hosts = (number..hosts).step_by(of).map(|host| (host, Host::new(host))).collect();
-        Self { hosts, scenario, wire, start_ms, tick: 0 }
+        let hosts =
+            (connection..hosts).step_by(connections).map(|host| (host, SimulatedHost::new(host))).collect();
+        Self { hosts, scenario, protocol, start_ms, tick: 0 }
     }
 
     /// Returns the requests for the next `ticks` scrapes. The list is empty at the end of the scenario.
     ///
     /// # Errors
     /// Fails if a request cannot be encoded.
-    pub(crate) fn next(&mut self, ticks: i64) -> Result<Vec<Request>> {
+    pub(crate) fn next_requests(&mut self, ticks: i64) -> Result<Vec<EncodedRequest>> {
         let mut requests = Vec::new();
-        let until = (self.tick + ticks).min(self.scenario.ticks);
-        let mut batch = Batch::new(self.wire);
-        while self.tick < until {
+        let end_tick = (self.tick + ticks).min(self.scenario.ticks);
+        let mut builder = RequestBuilder::new(self.protocol);
+        while self.tick < end_tick {
             for (number, host) in &mut self.hosts {
                 host.scrape();
-                let t_ms = host.time(self.start_ms, self.scenario.interval_ms, self.tick);
+                let t_ms = host.scrape_time_ms(self.start_ms, self.scenario.interval_ms, self.tick);
                 // The last host may send fewer series, so that the total is exact.
                 let series =
                     self.scenario.series.saturating_sub(*number * SERIES_PER_HOST).min(SERIES_PER_HOST);
-                batch.add(host, series, t_ms);
-                if batch.samples >= SAMPLES_PER_REQUEST {
-                    requests.push(batch.take()?);
+                builder.add_scrape(host, series, t_ms);
+                if builder.samples >= SAMPLES_PER_REQUEST {
+                    requests.push(builder.finish()?);
                 }
             }
             self.tick += 1;
             // End the request after the first scrape, which is used to measure the cost of new series.
-            if batch.samples > 0 && (self.tick == 1 || self.tick == until) {
-                requests.push(batch.take()?);
+            if builder.samples > 0 && (self.tick == 1 || self.tick == end_tick) {
+                requests.push(builder.finish()?);
             }
         }
         Ok(requests)
@@ -132,58 +138,58 @@ impl Part {
 }
 
 /// Accumulates scrapes into one write request. Only the buffer of `protocol` is used.
-struct Batch {
-    wire: Wire,
+struct RequestBuilder {
+    protocol: WriteProtocol,
     /// The encoded remote write 1.0 request, before compression.
     v1: Vec<u8>,
-    v2: Vec<(Labels, Points)>,
+    v2: Vec<(Labels, SeriesPoints)>,
     otlp: Vec<ResourceMetrics>,
     samples: usize,
 }
 
-impl Batch {
-    fn new(wire: Wire) -> Self {
-        Self { wire, v1: vec![], v2: vec![], otlp: vec![], samples: 0 }
+impl RequestBuilder {
+    fn new(protocol: WriteProtocol) -> Self {
+        Self { protocol, v1: vec![], v2: vec![], otlp: vec![], samples: 0 }
     }
 
-    fn add(&mut self, host: &Host, series: usize, t_ms: i64) {
+    fn add_scrape(&mut self, host: &SimulatedHost, series: usize, t_ms: i64) {
         self.samples += series;
-        match self.wire {
-            Wire::V1 => {
-                host.encoded(0..series).for_each(|(labels, value)| push(&mut self.v1, labels, t_ms, value))
-            }
-            Wire::V2 => self.v2.extend(host.lines(0..series).map(|(labels, value)| {
+        match self.protocol {
+            WriteProtocol::V1 => host
+                .encoded_values(0..series)
+                .for_each(|(labels, value)| append_series(&mut self.v1, labels, t_ms, value)),
+            WriteProtocol::V2 => self.v2.extend(host.labeled_values(0..series).map(|(labels, value)| {
                 let labels =
                     Labels::from_pairs(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
                 (labels, [Sample::float(t_ms, value)].into_iter().collect())
             })),
-            Wire::Otlp => self.otlp.push(resource_metrics(host, series, t_ms)),
+            WriteProtocol::Otlp => self.otlp.push(resource_metrics(host, series, t_ms)),
         }
     }
 
-    fn take(&mut self) -> Result<Request> {
+    fn finish(&mut self) -> Result<EncodedRequest> {
         let samples = std::mem::take(&mut self.samples) as u64;
-        let body = match self.wire {
-            Wire::V1 => prompb::compressed(&std::mem::take(&mut self.v1))?,
-            Wire::V2 => remote_write_v2_body(&std::mem::take(&mut self.v2))?,
-            Wire::Otlp => {
+        let body = match self.protocol {
+            WriteProtocol::V1 => prompb::snappy_compress(&std::mem::take(&mut self.v1))?,
+            WriteProtocol::V2 => remote_write_v2_body(&std::mem::take(&mut self.v2))?,
+            WriteProtocol::Otlp => {
                 let resource_metrics = std::mem::take(&mut self.otlp);
                 ExportMetricsServiceRequest { resource_metrics }.encode_to_vec()
             }
         };
-        Ok(Request { body, samples })
+        Ok(EncodedRequest { body, samples })
     }
 }
 
 /// Appends a series with one sample to an encoded write request. `labels` is already encoded, which works
 /// because protobuf fields can be concatenated.
-pub(crate) fn push(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) {
+pub(crate) fn append_series(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) {
     let samples = vec![prompb::Sample::new(t_ms, value)];
-    let rest = prompb::TimeSeries { samples, ..prompb::TimeSeries::default() }.encode_to_vec();
+    let encoded_sample = prompb::TimeSeries { samples, ..prompb::TimeSeries::default() }.encode_to_vec();
     encode_key(1, WireType::LengthDelimited, request);
-    encode_varint((labels.len() + rest.len()) as u64, request);
+    encode_varint((labels.len() + encoded_sample.len()) as u64, request);
     request.extend_from_slice(labels);
-    request.extend_from_slice(&rest);
+    request.extend_from_slice(&encoded_sample);
 }
 
 /// Builds a full-size remote write 1.0 request with one `up` sample per host. It reaches every shard, unlike
@@ -191,41 +197,44 @@ pub(crate) fn push(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) 
 ///
 /// # Errors
 /// Fails if the request cannot be compressed.
-pub(crate) fn hosts_up(t_ms: i64) -> Result<Vec<u8>> {
+pub(crate) fn hosts_up_request(t_ms: i64) -> Result<Vec<u8>> {
     let mut request = Vec::new();
     for number in 0..SAMPLES_PER_REQUEST {
-        let instance = instance(number);
+        let instance = instance_label(number);
         let labels = [("__name__", "up"), ("instance", instance.as_str()), ("job", "node")];
         let labels = labels.iter().map(|(name, value)| prompb::Label::new(name, value)).collect();
         let labels = prompb::TimeSeries { labels, ..prompb::TimeSeries::default() }.encode_to_vec();
-        push(&mut request, &labels, t_ms, 1.0);
+        append_series(&mut request, &labels, t_ms, 1.0);
     }
-    prompb::compressed(&request)
+    prompb::snappy_compress(&request)
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
+fn string_attribute(key: &str, value: &str) -> KeyValue {
     let value = Some(AnyValue { value: Some(AnyKind::StringValue(value.to_owned())) });
     KeyValue { key: key.to_owned(), value, ..KeyValue::default() }
 }
 
 /// Converts a host's scrape to OTLP as an SDK would send it. The target becomes the resource, and consecutive
 /// series with the same name become one metric.
-fn resource_metrics(host: &Host, series: usize, t_ms: i64) -> ResourceMetrics {
+fn resource_metrics(host: &SimulatedHost, series: usize, t_ms: i64) -> ResourceMetrics {
     let mut metrics: Vec<Metric> = Vec::new();
     let mut resource = Resource::default();
-    for (labels, value) in host.lines(0..series) {
+    for (labels, value) in host.labeled_values(0..series) {
         let (mut name, mut attributes) = ("", Vec::new());
         for (key, value) in labels {
             match key.as_str() {
                 "__name__" => name = value,
                 "job" | "instance" => {}
-                _ => attributes.push(text(key, value)),
+                _ => attributes.push(string_attribute(key, value)),
             }
         }
         if resource.attributes.is_empty() {
-            let of = |key: &str| labels.iter().find(|(name, _)| name == key).map_or("", |(_, value)| value);
-            resource.attributes =
-                vec![text("service.name", of("job")), text("service.instance.id", of("instance"))];
+            let label_value =
+                |key: &str| labels.iter().find(|(name, _)| name == key).map_or("", |(_, value)| value);
+            resource.attributes = vec![
+                string_attribute("service.name", label_value("job")),
+                string_attribute("service.instance.id", label_value("instance")),
+            ];
         }
         let point = NumberDataPoint {
             attributes,
@@ -237,7 +246,7 @@ fn resource_metrics(host: &Host, series: usize, t_ms: i64) -> ResourceMetrics {
         {
             Some(Data::Sum(sum)) => sum.data_points.push(point),
             Some(Data::Gauge(gauge)) => gauge.data_points.push(point),
-            _ => metrics.push(metric(name, point)),
+            _ => metrics.push(new_metric(name, point)),
         }
     }
     ResourceMetrics {
@@ -247,7 +256,7 @@ fn resource_metrics(host: &Host, series: usize, t_ms: i64) -> ResourceMetrics {
     }
 }
 
-fn metric(name: &str, point: NumberDataPoint) -> Metric {
+fn new_metric(name: &str, point: NumberDataPoint) -> Metric {
     let data = if name.ends_with("_total") {
         Data::Sum(Sum {
             data_points: vec![point],
@@ -265,21 +274,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_parts_together_are_the_scenario() {
-        let scenario = Scenario { name: "test", series: 1_150, ticks: 7, interval_ms: 15_000 };
-        for wire in [Wire::V1, Wire::V2, Wire::Otlp] {
+    fn connections_together_send_all_samples() {
+        let scenario = LoadScenario { name: "test", series: 1_150, ticks: 7, interval_ms: 15_000 };
+        for protocol in [WriteProtocol::V1, WriteProtocol::V2, WriteProtocol::Otlp] {
             let mut samples = 0;
-            for number in 0..3 {
-                let mut part = Part::new(scenario, wire, 0, (number, 3));
+            for connection in 0..3 {
+                let mut load = ConnectionLoad::new(scenario, protocol, 0, (connection, 3));
                 loop {
-                    let requests = part.next(2).unwrap();
+                    let requests = load.next_requests(2).unwrap();
                     if requests.is_empty() {
                         break;
                     }
                     samples += requests.iter().map(|request| request.samples).sum::<u64>();
                 }
             }
-            assert_eq!(samples, scenario.samples(), "{wire:?}");
+            assert_eq!(samples, scenario.samples(), "{protocol:?}");
         }
     }
 }

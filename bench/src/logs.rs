@@ -11,44 +11,52 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use self::push::Part;
-use crate::comparison::peer::Peer;
-use crate::comparison::report::{Figure, Must, Table};
-use crate::comparison::{self, Load, Results, Turns};
+use self::push::ClientLoad;
+use crate::comparison::peer::ServerProcess;
+use crate::comparison::report::{ComparisonTable, Goal, IngestFigure};
+use crate::comparison::{self, ComparisonResults, EncodedLoad, ServerSet};
 
 /// Number of concurrent write clients.
-const SENDERS: usize = 4;
+const CLIENTS: usize = 4;
 const HOUR_MS: i64 = 3_600_000;
 const GB: f64 = 1e9;
 
-const FIGURES: [Figure; 5] = [
-    ("CPU-s per GB, acknowledged", |written| written.cpu_s * GB / written.bytes as f64, Must::First(0.5)),
+const FIGURES: [IngestFigure; 5] = [
     (
-        "CPU-s per GB, written out",
-        |written| written.settled_cpu_s * GB / written.bytes as f64,
-        Must::First(0.5),
+        "CPU-s per GB, acknowledged",
+        |result| result.cpu_s * GB / result.bytes as f64,
+        Goal::RatioToVictoria(0.5),
     ),
-    ("bytes per line on disk", |written| written.disk_bytes as f64 / written.items as f64, Must::Best(0.8)),
-    ("text per byte on disk", |written| written.bytes as f64 / written.disk_bytes as f64, Must::Nothing),
-    ("MB/s", |written| written.bytes as f64 / 1e6 / written.wall_s, Must::Nothing),
+    (
+        "CPU-s per GB, flushed",
+        |result| result.settled_cpu_s * GB / result.bytes as f64,
+        Goal::RatioToVictoria(0.5),
+    ),
+    (
+        "bytes per line on disk",
+        |result| result.disk_bytes as f64 / result.items as f64,
+        Goal::RatioToBestPeer(0.8),
+    ),
+    ("compression ratio", |result| result.bytes as f64 / result.disk_bytes as f64, Goal::Unset),
+    ("MB/s", |result| result.bytes as f64 / 1e6 / result.wall_s, Goal::Unset),
 ];
 
 /// The layout of the result tables.
-pub(crate) const TABLE: Table<'static> =
-    Table { servers: ["Tricord", "VictoriaLogs", "Loki"], figures: &FIGURES };
+pub(crate) const TABLE: ComparisonTable<'static> =
+    ComparisonTable { servers: ["Tricord", "VictoriaLogs", "Loki"], figures: &FIGURES };
 
 /// Parameters of the log benchmark.
 #[derive(Debug)]
-pub(crate) struct Plan<'a> {
+pub(crate) struct LogsConfig<'a> {
     /// The binaries of Tricord, VictoriaLogs and Loki.
-    pub(crate) programs: [PathBuf; 3],
+    pub(crate) binaries: [PathBuf; 3],
     pub(crate) dir: &'a Path,
     pub(crate) megabytes: usize,
     /// The time range of the lines, which ends at `start_ms`.
     pub(crate) hours: usize,
     pub(crate) streams: Vec<usize>,
     pub(crate) rounds: usize,
-    pub(crate) asks: usize,
+    pub(crate) query_runs: usize,
     pub(crate) start_ms: i64,
 }
 
@@ -56,32 +64,37 @@ pub(crate) struct Plan<'a> {
 ///
 /// # Errors
 /// Fails if a server does not start, or if a write or query fails.
-pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
-    let turns = Turns::new(server::recipes(plan.programs.clone()), ("logs", plan.dir), TABLE);
-    let mut results = Results::default();
-    for streams in plan.streams.iter().copied() {
-        let asked = push::Load {
-            bytes: plan.megabytes * 1_000_000,
+pub(crate) async fn run(config: &LogsConfig<'_>) -> Result<ComparisonResults> {
+    let server_set =
+        ServerSet::new(server::server_specs(config.binaries.clone()), ("logs", config.dir), TABLE);
+    let mut results = ComparisonResults::default();
+    for streams in config.streams.iter().copied() {
+        let spec = push::LogLoadSpec {
+            bytes: config.megabytes * 1_000_000,
             streams,
-            start_ns: (plan.start_ms - plan.hours as i64 * HOUR_MS) * 1_000_000,
-            end_ns: plan.start_ms * 1_000_000,
+            start_ns: (config.start_ms - config.hours as i64 * HOUR_MS) * 1_000_000,
+            end_ns: config.start_ms * 1_000_000,
         };
-        let parts = tokio::task::spawn_blocking(move || {
-            (0..SENDERS).map(|number| Part::new(asked, (number, SENDERS))).collect::<Result<Vec<_>>>()
+        let client_loads = tokio::task::spawn_blocking(move || {
+            (0..CLIENTS).map(|client| ClientLoad::new(spec, (client, CLIENTS))).collect::<Result<Vec<_>>>()
         })
         .await??;
-        let trace = parts.first().map(|part| part.trace.clone()).unwrap_or_default();
-        let load = load(streams, parts);
-        results.written.extend(turns.write(&load, plan.rounds).await?);
+        let trace_id =
+            client_loads.first().map(|client_load| client_load.trace_id.clone()).unwrap_or_default();
+        let load = combine_loads(streams, client_loads);
+        results.ingest_results.extend(server_set.run_ingest_rounds(&load, config.rounds).await?);
         let name = load.name;
-        let servers = turns.start_all().await?;
-        for query in queries::all(&trace, plan.hours) {
-            let ask = async |server: &Peer| {
-                let (path, parameters) = query.of(server.recipe.role, asked);
-                let (taken, body) = comparison::get(&server.client(), &path, &parameters).await?;
-                Ok((taken, results::read(server.recipe.role, query.shape, &body)?))
+        let servers = server_set.start_all().await?;
+        for query in queries::build_queries(&trace_id, config.hours) {
+            let run_query = async |server: &ServerProcess| {
+                let (path, parameters) = query.request_for(server.spec.vendor, spec);
+                let (latency_ms, body) = comparison::timed_get(&server.client(), &path, &parameters).await?;
+                Ok((latency_ms, results::parse_digest(server.spec.vendor, query.kind, &body)?))
             };
-            results.asked.extend(comparison::ask_all(&servers, (query.name, &name, plan.asks), ask).await?);
+            results.query_timings.extend(
+                comparison::compare_query(&servers, (query.name, &name, config.query_runs), run_query)
+                    .await?,
+            );
         }
         comparison::stop_all(servers).await?;
     }
@@ -89,12 +102,12 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
 }
 
 /// Combines the requests of all clients into one load.
-fn load(streams: usize, parts: Vec<Part>) -> Load {
-    let mut load = Load { name: format!("logs of {streams} streams"), ..Load::default() };
-    for part in parts {
-        load.items += part.requests.iter().map(|request| request.lines).sum::<u64>();
-        load.bytes += part.requests.iter().map(|request| request.bytes).sum::<u64>();
-        load.senders.push(part.requests.into_iter().map(|request| request.body).collect());
+fn combine_loads(streams: usize, client_loads: Vec<ClientLoad>) -> EncodedLoad {
+    let mut load = EncodedLoad { name: format!("logs, {streams} streams"), ..EncodedLoad::default() };
+    for client_load in client_loads {
+        load.items += client_load.requests.iter().map(|request| request.lines).sum::<u64>();
+        load.bytes += client_load.requests.iter().map(|request| request.bytes).sum::<u64>();
+        load.bodies_by_client.push(client_load.requests.into_iter().map(|request| request.body).collect());
     }
     load
 }

@@ -43,12 +43,12 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use clap::ArgMatches;
 
-use crate::flags::{command, scenario, wire};
-use crate::load::Scenario;
-use crate::server::{Kind, Programs};
-use crate::suites::{Bench, Measured, cluster};
+use crate::flags::{command, parse_protocol, parse_scenario};
+use crate::load::LoadScenario;
+use crate::server::{ServerBinaries, ServerKind};
+use crate::suites::{BenchRunner, Measurements, cluster};
 
-const PARTS: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
+const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -57,101 +57,107 @@ fn main() -> Result<()> {
 }
 
 async fn run(matches: &ArgMatches) -> Result<()> {
-    if let Some(("flood", given)) = matches.subcommand() {
-        let text = |name: &str| given.get_one::<String>(name).map_or("", String::as_str);
-        return noisy_tenant::run(text("server"), text("tenant")).await;
+    if let Some(("flood", flood_args)) = matches.subcommand() {
+        let text = |name: &str| flood_args.get_one::<String>(name).map_or("", String::as_str);
+        return noisy_tenant::run_query_process(text("server"), text("tenant")).await;
     }
-    let texts =
+    let strings =
         |name: &str| matches.get_many::<String>(name).into_iter().flatten().cloned().collect::<Vec<_>>();
-    let path = |name: &str| matches.get_one::<PathBuf>(name).cloned().context("a path");
+    let path =
+        |name: &str| matches.get_one::<PathBuf>(name).cloned().context("a required path flag is missing");
     let number = |name: &str| matches.get_one::<usize>(name).copied().unwrap_or(1).max(1);
     let dir = path("dir")?;
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    let raw = OpenOptions::new().create(true).append(true).open(dir.join("raw.jsonl"))?;
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let raw_file = OpenOptions::new().create(true).append(true).open(dir.join("raw.jsonl"))?;
     let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as i64;
-    let mut bench = Bench {
-        programs: Programs {
-            tricord: path("tricord")?.canonicalize().context("the binary is not there: run make build")?,
+    let mut bench = BenchRunner {
+        binaries: ServerBinaries {
+            tricord: path("tricord")?
+                .canonicalize()
+                .context("cannot find the Tricord binary; run make build")?,
             victoria: path("victoria-metrics")?,
             prometheus: path("prometheus")?,
         },
         dir,
-        servers: texts("servers").iter().map(|name| Kind::parse(name)).collect::<Result<_>>()?,
+        servers: strings("servers").iter().map(|name| ServerKind::parse(name)).collect::<Result<_>>()?,
         start_ms: now_ms / 60_000 * 60_000,
         rounds: number("rounds"),
-        asks: number("asks"),
-        keep: matches.get_flag("keep"),
-        raw,
-        measured: Measured::default(),
+        query_runs: number("asks"),
+        keep_data: matches.get_flag("keep"),
+        raw_file,
+        measurements: Measurements::default(),
     };
-    let scenarios = texts("scenarios").iter().map(|name| scenario(name)).collect::<Result<Vec<_>>>()?;
-    let wires = texts("wires").iter().map(|name| wire(name)).collect::<Result<Vec<_>>>()?;
-    let parts = texts("parts");
+    let scenarios =
+        strings("scenarios").iter().map(|name| parse_scenario(name)).collect::<Result<Vec<_>>>()?;
+    let protocols = strings("wires").iter().map(|name| parse_protocol(name)).collect::<Result<Vec<_>>>()?;
+    let parts = strings("parts");
     if matches.get_flag("no-wait") {
-        wait_for_idle::never_wait();
+        wait_for_idle::disable();
     }
-    print(&versions(&mut bench, &parts, matches)?);
+    print_result(&version_table(&mut bench, &parts, matches)?);
     for part in &parts {
         let text = match part.as_str() {
-            "ingest" => bench.ingest(&scenarios, &wires).await?,
-            "query" => bench.query(Scenario::A, false).await?,
-            "cold" => bench.query(Scenario::A, true).await?,
-            "month" => bench.query(Scenario::MONTH, false).await?,
-            "million" => bench.million().await?,
-            "window" => bench.window().await?,
-            "copies" => bench.copies().await?,
+            "ingest" => bench.run_ingest(&scenarios, &protocols).await?,
+            "query" => bench.run_queries(LoadScenario::A, false).await?,
+            "cold" => bench.run_queries(LoadScenario::A, true).await?,
+            "month" => bench.run_queries(LoadScenario::MONTH, false).await?,
+            "million" => bench.run_million().await?,
+            "window" => bench.run_window().await?,
+            "copies" => bench.run_replication().await?,
             "cluster" => cluster::run(&mut bench).await?,
             "growth" => scaling::run(&mut bench, number("series")).await?,
-            "lists" => bench.lists(number("series")).await?,
-            "churn" => bench.churn().await?,
+            "lists" => bench.run_label_queries(number("series")).await?,
+            "churn" => bench.run_churn().await?,
             "logs" => {
                 let streams = matches.get_many::<usize>("streams").into_iter().flatten().copied().collect();
                 let size = (number("megabytes"), number("hours"));
-                bench.logs([path("victoria-logs")?, path("loki")?], size, streams).await?
+                bench.run_logs([path("victoria-logs")?, path("loki")?], size, streams).await?
             }
             "traces" => {
                 let services = matches.get_many::<usize>("services").into_iter().flatten().copied().collect();
-                bench.traces([path("victoria-traces")?, path("tempo")?], number("spans"), services).await?
+                bench
+                    .run_traces([path("victoria-traces")?, path("tempo")?], number("spans"), services)
+                    .await?
             }
-            "tenants" => bench.tenants().await?,
-            "rules" => bench.rules().await?,
-            other => bail!("no part named {other}: {PARTS} or traces"),
+            "tenants" => bench.run_tenants().await?,
+            "rules" => bench.run_rules().await?,
+            unknown => bail!("unknown part {unknown}; expected {PART_NAMES} or traces"),
         };
-        print(&format!("\n{text}\n"));
+        print_result(&format!("\n{text}\n"));
     }
-    print(&format!("\n{}", summary::table(&bench.measured)));
+    print_result(&format!("\n{}", summary::render_table(&bench.measurements)));
     Ok(())
 }
 
 /// Returns a table with the version of each server that the selected parts use.
-fn versions(bench: &mut Bench, parts: &[String], matches: &ArgMatches) -> Result<String> {
+fn version_table(bench: &mut BenchRunner, parts: &[String], matches: &ArgMatches) -> Result<String> {
     let mut versions = Vec::new();
-    for kind in Kind::ALL {
-        if parts.iter().any(|part| bench.servers_of(part).contains(&kind)) {
-            versions.push((kind.name(), binaries::version(kind.name(), bench.programs.of(kind))?));
+    for kind in ServerKind::ALL {
+        if parts.iter().any(|part| bench.servers_for(part).contains(&kind)) {
+            versions.push((kind.name(), binaries::version(kind.name(), bench.binaries.path_for(kind))?));
         }
     }
     for (part, peers) in [("logs", ["victoria-logs", "loki"]), ("traces", ["victoria-traces", "tempo"])] {
-        if parts.iter().any(|given| given == part) {
+        if parts.iter().any(|selected| selected == part) {
             // Log and trace servers are optional, so skip a missing binary.
             let version = |name| binaries::version(name, matches.get_one::<PathBuf>(name)?).ok();
             versions.extend(peers.into_iter().filter_map(|name| Some((name, version(name)?))));
         }
     }
-    let mut table = String::from("| measured | version |\n|---|---|\n");
+    let mut table = String::from("| server | version |\n|---|---|\n");
     for (server, version) in versions {
         table.push_str(&format!("| {server} | {version} |\n"));
-        bench.note(&serde_json::json!({ "server": server, "version": version }))?;
+        bench.record(&serde_json::json!({ "server": server, "version": version }))?;
     }
     Ok(table)
 }
 
 /// Prints a progress line to stderr.
-fn say(text: &str) {
+fn print_progress(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
 /// Prints results to stdout. Write errors, such as a closed pipe, are ignored.
-fn print(text: &str) {
+fn print_result(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }

@@ -14,15 +14,15 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
-const WRITERS: usize = 8;
+const DISTINCT_BODIES: usize = 8;
 /// Each in-flight write uses one connection.
-const MAX_UNDER_WAY: usize = 500;
-const ASKERS: usize = 16;
-const SAMPLES: usize = 2_000;
+const MAX_IN_FLIGHT_WRITES: usize = 500;
+const QUERY_CLIENTS: usize = 16;
+const SAMPLES_PER_WRITE: usize = 2_000;
 
-const WORST: [&str; 4] = [
+const EXPENSIVE_QUERIES: [&str; 4] = [
     "quantile_over_time(0.99, load[2h:15s])",
     "sum by (n) (rate(load[1h])) / on (n) group_right () rate(load[2h])",
     "count(load * on (n) group_left () load) > 0",
@@ -30,97 +30,107 @@ const WORST: [&str; 4] = [
 ];
 
 /// A running flood of writes and queries.
-pub(crate) struct Flood {
-    asking: Child,
-    writing: JoinSet<()>,
-    writes: Counts,
+pub(crate) struct TenantFlood {
+    query_process: Child,
+    write_task: JoinSet<()>,
+    write_counts: RequestCounts,
     since: Instant,
 }
 
 /// Counts of successful (index 0) and failed (index 1) requests.
-type Counts = Arc<[AtomicU64; 2]>;
+type RequestCounts = Arc<[AtomicU64; 2]>;
 
 /// Returns both counts and resets them to zero.
-fn take(counts: &Counts) -> [u64; 2] {
+fn take_counts(counts: &RequestCounts) -> [u64; 2] {
     counts.each_ref().map(|count| count.swap(0, Ordering::Relaxed))
 }
 
 /// The outcomes of a flood's writes and queries.
 #[derive(Debug, Serialize)]
-pub(crate) struct Sent {
-    pub(crate) taken: u64,
-    pub(crate) refused: u64,
-    pub(crate) answered: u64,
-    pub(crate) unanswered: u64,
+pub(crate) struct FloodStats {
+    #[serde(rename = "taken")]
+    pub(crate) accepted_writes: u64,
+    #[serde(rename = "refused")]
+    pub(crate) rejected_writes: u64,
+    #[serde(rename = "answered")]
+    pub(crate) successful_queries: u64,
+    #[serde(rename = "unanswered")]
+    pub(crate) failed_queries: u64,
     /// The length of the counting period.
     pub(crate) seconds: f64,
 }
 
-impl Sent {
+impl FloodStats {
     /// Returns the rate of samples sent, whether accepted or rejected.
     pub(crate) fn offered_per_s(&self) -> f64 {
-        (self.taken + self.refused) as f64 * SAMPLES as f64 / self.seconds
+        (self.accepted_writes + self.rejected_writes) as f64 * SAMPLES_PER_WRITE as f64 / self.seconds
     }
 
     /// Returns the rate of accepted samples.
-    pub(crate) fn taken_per_s(&self) -> f64 {
-        self.taken as f64 * SAMPLES as f64 / self.seconds
+    pub(crate) fn accepted_per_s(&self) -> f64 {
+        self.accepted_writes as f64 * SAMPLES_PER_WRITE as f64 / self.seconds
     }
 }
 
-impl Flood {
+impl TenantFlood {
     /// Starts the query process and the write task.
-    pub(crate) fn begin(server: &str, tenant: &str, samples_per_s: f64) -> Result<Self> {
-        let program = std::env::current_exe()?;
+    pub(crate) fn start(server: &str, tenant: &str, samples_per_s: f64) -> Result<Self> {
+        let binary = std::env::current_exe()?;
         let mut command = Command::new("chrt");
-        command.args(["--idle", "0"]).arg(program).args(["flood", server, tenant]);
+        command.args(["--idle", "0"]).arg(binary).args(["flood", server, tenant]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        let asking = command.spawn().context("cannot start the flood")?;
-        let (mut writing, writes) = (JoinSet::new(), Counts::default());
-        writing.spawn(write(Client::new(server).tenant(tenant), samples_per_s, Arc::clone(&writes)));
-        Ok(Self { asking, writing, writes, since: Instant::now() })
+        let query_process = command.spawn().context("cannot start the flood's query process with chrt")?;
+        let (mut write_task, write_counts) = (JoinSet::new(), RequestCounts::default());
+        write_task.spawn(write_at_rate(
+            TestClient::new(server).with_tenant(tenant),
+            samples_per_s,
+            Arc::clone(&write_counts),
+        ));
+        Ok(Self { query_process, write_task, write_counts, since: Instant::now() })
     }
 
     /// Resets the write and query counts, and starts a new counting period.
-    pub(crate) async fn count_from_now(&mut self) -> Result<()> {
-        take(&self.writes);
+    pub(crate) async fn reset_counts(&mut self) -> Result<()> {
+        take_counts(&self.write_counts);
         self.since = Instant::now();
-        let input = self.asking.stdin.as_mut().context("the flood has no input")?;
-        input.write_all(b"\n").await.context("the flood has ended")
+        let input = self.query_process.stdin.as_mut().context("the flood's query process has no stdin")?;
+        input.write_all(b"\n").await.context("the flood's query process has exited")
     }
 
     /// Stops the flood and returns its counts.
-    pub(crate) async fn end(mut self) -> Result<Sent> {
-        let ([taken, refused], seconds) = (take(&self.writes), self.since.elapsed().as_secs_f64());
-        self.writing.shutdown().await;
-        drop(self.asking.stdin.take());
-        let output = self.asking.wait_with_output().await?;
-        ensure!(output.status.success(), "the flood ended with {}", output.status);
-        let [answered, unanswered] = serde_json::from_slice::<[u64; 2]>(&output.stdout)?;
-        Ok(Sent { taken, refused, answered, unanswered, seconds })
+    pub(crate) async fn stop(mut self) -> Result<FloodStats> {
+        let ([accepted_writes, rejected_writes], seconds) =
+            (take_counts(&self.write_counts), self.since.elapsed().as_secs_f64());
+        self.write_task.shutdown().await;
+        drop(self.query_process.stdin.take());
+        let output = self.query_process.wait_with_output().await?;
+        ensure!(output.status.success(), "the flood's query process failed with {}", output.status);
+        let [successful_queries, failed_queries] = serde_json::from_slice::<[u64; 2]>(&output.stdout)?;
+        Ok(FloodStats { accepted_writes, rejected_writes, successful_queries, failed_queries, seconds })
     }
 }
 
 /// Writes at a fixed rate without waiting for responses. The server delays rejections, which would slow down
 /// a client that waits.
-async fn write(client: Client, samples_per_s: f64, counts: Counts) {
-    let body = |at| (0..SAMPLES).map(|n| format!("load{{n=\"{n}\",w=\"{at}\"}} 1\n")).collect();
-    let bodies: Vec<String> = (0..WRITERS).map(body).collect();
-    let mut clock = tokio::time::interval(Duration::from_secs_f64(SAMPLES as f64 / samples_per_s));
-    let mut under_way = JoinSet::new();
+async fn write_at_rate(client: TestClient, samples_per_s: f64, counts: RequestCounts) {
+    let body =
+        |index| (0..SAMPLES_PER_WRITE).map(|n| format!("load{{n=\"{n}\",w=\"{index}\"}} 1\n")).collect();
+    let bodies: Vec<String> = (0..DISTINCT_BODIES).map(body).collect();
+    let mut ticker = tokio::time::interval(Duration::from_secs_f64(SAMPLES_PER_WRITE as f64 / samples_per_s));
+    let mut in_flight = JoinSet::new();
     for body in bodies.iter().cycle() {
-        clock.tick().await;
-        while under_way.try_join_next().is_some() {}
-        if under_way.len() >= MAX_UNDER_WAY {
+        ticker.tick().await;
+        while in_flight.try_join_next().is_some() {}
+        if in_flight.len() >= MAX_IN_FLIGHT_WRITES {
             continue;
         }
         let (client, counts, body) = (client.clone(), Arc::clone(&counts), body.clone().into_bytes());
-        under_way.spawn(async move {
+        in_flight.spawn(async move {
             // A request that gets no response does not count as offered.
-            if let Ok(answer) =
+            if let Ok(response) =
                 client.post("/api/v1/import/prometheus", &[("Content-Type", "text/plain")], body).await
             {
-                counts[usize::from(answer.status >= 300)].fetch_add(1, Ordering::Relaxed);
+                counts[usize::from(response.status >= 300)].fetch_add(1, Ordering::Relaxed);
             }
         });
     }
@@ -128,28 +138,32 @@ async fn write(client: Client, samples_per_s: f64, counts: Counts) {
 
 /// The body of the query process. Runs queries until stdin closes, then prints the counts as JSON. Each byte
 /// on stdin resets the counts.
-pub(crate) async fn run(server: &str, tenant: &str) -> Result<()> {
-    let (counts, mut greedy) = (Counts::default(), JoinSet::new());
-    for at in 0..ASKERS {
-        let client =
-            Client::new(server).without_compression().tenant(tenant).within(Duration::from_secs(120));
+pub(crate) async fn run_query_process(server: &str, tenant: &str) -> Result<()> {
+    let (counts, mut query_tasks) = (RequestCounts::default(), JoinSet::new());
+    for index in 0..QUERY_CLIENTS {
+        let client = TestClient::new(server)
+            .without_compression()
+            .with_tenant(tenant)
+            .with_timeout(Duration::from_secs(120));
         let counts = Arc::clone(&counts);
-        greedy.spawn(async move {
+        query_tasks.spawn(async move {
             loop {
                 // Retry immediately after a rejection or timeout.
-                let answer = client.get("/api/v1/query", &[("query", WORST[at % WORST.len()])]).await;
+                let response = client
+                    .get("/api/v1/query", &[("query", EXPENSIVE_QUERIES[index % EXPENSIVE_QUERIES.len()])])
+                    .await;
                 // Do not parse the response. That would use a third of a core, which a real client would not
                 // share with the server.
-                let answer = answer.and_then(|answer| answer.success());
-                counts[usize::from(answer.is_err())].fetch_add(1, Ordering::Relaxed);
+                let response = response.and_then(|response| response.success());
+                counts[usize::from(response.is_err())].fetch_add(1, Ordering::Relaxed);
             }
         });
     }
     let mut input = tokio::io::stdin();
     while input.read_u8().await.is_ok() {
-        take(&counts);
+        take_counts(&counts);
     }
-    greedy.shutdown().await;
-    crate::print(&serde_json::to_string(&take(&counts))?);
+    query_tasks.shutdown().await;
+    crate::print_result(&serde_json::to_string(&take_counts(&counts))?);
     Ok(())
 }

@@ -8,35 +8,35 @@ use anyhow::{Context, Result};
 use rustix::fs::{Advice, fadvise};
 
 /// The unit of CPU time in `/proc` (`USER_HZ`), which is 100 on all common Linux architectures.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the user and system CPU time of all threads of a process, in seconds.
 ///
 /// # Errors
 /// Fails if the process has exited or its `stat` file cannot be parsed.
 pub(crate) fn cpu_s(pid: u32) -> Result<f64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the server is gone")?;
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the server process has exited")?;
     // Skip the process name, which is in parentheses and may contain spaces.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok());
-    let used = ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / TICKS);
-    used.context("/proc/PID/stat has another form than expected")
+    let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok());
+    let used = ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / TICKS_PER_SECOND);
+    used.context("unexpected format of /proc/PID/stat")
 }
 
 /// Returns the busy time of all CPUs since boot, in seconds.
-pub(crate) fn machine_s() -> f64 {
+pub(crate) fn machine_cpu_s() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     let fields = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
     let ticks: Vec<f64> = fields.filter_map(|field| field.parse().ok()).collect();
     // Sum user, nice, system, irq, softirq and steal, but not idle and iowait.
-    [0, 1, 2, 5, 6, 7].iter().filter_map(|at| ticks.get(*at)).sum::<f64>() / TICKS
+    [0, 1, 2, 5, 6, 7].iter().filter_map(|index| ticks.get(*index)).sum::<f64>() / TICKS_PER_SECOND
 }
 
 /// Returns the machine's total memory.
 ///
 /// # Errors
 /// Fails if `/proc/meminfo` cannot be read or parsed.
-pub(crate) fn machine_bytes() -> Result<u64> {
+pub(crate) fn total_memory_bytes() -> Result<u64> {
     let info = fs::read_to_string("/proc/meminfo").context("cannot read /proc/meminfo")?;
     let kib = info.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
     Ok(kib.context("/proc/meminfo has no MemTotal")?.parse::<u64>()? * 1024)
@@ -44,9 +44,9 @@ pub(crate) fn machine_bytes() -> Result<u64> {
 
 /// Memory usage of a process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryUsage {
     /// Peak resident set size, including mapped files.
-    pub(crate) highest: u64,
+    pub(crate) peak: u64,
     /// Current resident memory that is not backed by a file.
     pub(crate) anonymous: u64,
 }
@@ -55,31 +55,32 @@ pub(crate) struct Memory {
 ///
 /// # Errors
 /// Fails if the process has exited.
-pub(crate) fn memory(pid: u32) -> Result<Memory> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).context("the server is gone")?;
+pub(crate) fn memory(pid: u32) -> Result<MemoryUsage> {
+    let status =
+        fs::read_to_string(format!("/proc/{pid}/status")).context("the server process has exited")?;
     let bytes = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name));
         let kib =
             line.and_then(|rest| rest.split_whitespace().next()).and_then(|kib| kib.parse::<u64>().ok());
         kib.unwrap_or_default() * 1024
     };
-    Ok(Memory { highest: bytes("VmHWM:"), anonymous: bytes("RssAnon:") })
+    Ok(MemoryUsage { peak: bytes("VmHWM:"), anonymous: bytes("RssAnon:") })
 }
 
 /// Resets the peak resident set size of a process to its current size.
 ///
 /// # Errors
 /// Fails if the process has exited or belongs to another user.
-pub(crate) fn forget_highest(pid: u32) -> Result<()> {
-    fs::write(format!("/proc/{pid}/clear_refs"), "5").context("cannot reset the highest memory of the server")
+pub(crate) fn reset_peak_memory(pid: u32) -> Result<()> {
+    fs::write(format!("/proc/{pid}/clear_refs"), "5").context("cannot reset the server's peak memory")
 }
 
 /// Visits all files under `dir` recursively, skipping files that are deleted concurrently.
-fn files(folder: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata)) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn walk_files(dir: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata)) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let Ok(metadata) = fs::symlink_metadata(entry.path()) else { continue };
         if metadata.is_dir() {
-            files(&entry.path(), visit);
+            walk_files(&entry.path(), visit);
         } else if metadata.is_file() {
             visit(&entry.path(), &metadata);
         }
@@ -87,10 +88,10 @@ fn files(folder: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata)) {
 }
 
 /// Returns the total size of the files under `dir`. A file with several hard links counts once.
-pub(crate) fn bytes_below(folder: &Path) -> u64 {
-    let (mut seen, mut bytes) = (std::collections::HashSet::new(), 0);
-    files(folder, &mut |_, metadata| {
-        if seen.insert(metadata.ino()) {
+pub(crate) fn dir_size_bytes(dir: &Path) -> u64 {
+    let (mut seen_inodes, mut bytes) = (std::collections::HashSet::new(), 0);
+    walk_files(dir, &mut |_, metadata| {
+        if seen_inodes.insert(metadata.ino()) {
             bytes += metadata.len();
         }
     });
@@ -98,9 +99,9 @@ pub(crate) fn bytes_below(folder: &Path) -> u64 {
 }
 
 /// Evicts all files under `dir` from the page cache.
-pub(crate) fn forget_files(folder: &Path) {
+pub(crate) fn drop_page_cache(dir: &Path) {
     rustix::fs::sync();
-    files(folder, &mut |path, _| {
+    walk_files(dir, &mut |path, _| {
         if let Ok(file) = fs::File::open(path) {
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }

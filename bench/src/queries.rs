@@ -6,19 +6,19 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
-use crate::load::Scenario;
+use crate::load::LoadScenario;
 use crate::proc;
-use crate::server::{Kind, Programs, Server};
+use crate::server::{MetricsServer, ServerBinaries, ServerKind};
 
 /// Untimed runs of each query before the timed runs.
-const UNCOUNTED: usize = 2;
+const WARMUP_RUNS: usize = 2;
 /// CPU time per query is averaged over this many consecutive runs.
-const IN_A_ROW: usize = 30;
+const CPU_RUNS: usize = 30;
 /// A named request to the Prometheus HTTP API.
 #[derive(Clone, Debug)]
-pub(crate) struct Query {
+pub(crate) struct MetricsQuery {
     pub(crate) name: &'static str,
     pub(crate) path: &'static str,
     pub(crate) parameters: Vec<(&'static str, String)>,
@@ -26,7 +26,7 @@ pub(crate) struct Query {
 
 /// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Timing {
+pub(crate) struct MetricsQueryTiming {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
     /// `warm` or `cold`.
@@ -39,14 +39,14 @@ pub(crate) struct Timing {
 }
 
 /// Returns the queries for a scenario that starts at `start_ms`.
-pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
-    let (start, end) = (start_ms / 1000, (start_ms + scenario.span_ms()) / 1000 - 15);
-    let instant = |name, query: &str| Query {
+pub(crate) fn build_queries(scenario: LoadScenario, start_ms: i64) -> Vec<MetricsQuery> {
+    let (start, end) = (start_ms / 1000, (start_ms + scenario.duration_ms()) / 1000 - 15);
+    let instant = |name, query: &str| MetricsQuery {
         name,
         path: "/api/v1/query",
         parameters: vec![("query", query.to_owned()), ("time", end.to_string())],
     };
-    let range = |name, query: &str, hours: i64, step: i64| Query {
+    let range = |name, query: &str, hours: i64, step: i64| MetricsQuery {
         name,
         path: "/api/v1/query_range",
         parameters: vec![
@@ -59,15 +59,15 @@ pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
     let list = |name, path, selector: Option<&str>| {
         let mut parameters = vec![("start", start.to_string()), ("end", end.to_string())];
         parameters.extend(selector.map(|selector| ("match[]", selector.to_owned())));
-        Query { name, path, parameters }
+        MetricsQuery { name, path, parameters }
     };
-    if scenario.name == Scenario::MONTH.name {
-        let one = r#"node_network_receive_bytes_total{instance="host-00001:9100",device="eth0"}"#;
+    if scenario.name == LoadScenario::MONTH.name {
+        let one_series = r#"node_network_receive_bytes_total{instance="host-00001:9100",device="eth0"}"#;
         return vec![
-            range("one series, 30 d", one, 720, 3_600),
-            range("rate of one series, 30 d", &format!("rate({one}[1h])"), 720, 3_600),
+            range("one series, 30 d", one_series, 720, 3_600),
+            range("rate of one series, 30 d", &format!("rate({one_series}[1h])"), 720, 3_600),
             range(
-                "increase per day of one host's links, 30 d",
+                "daily increase for one host's network links, 30 d",
                 r#"sum by (device) (increase(node_network_receive_bytes_total{instance="host-00001:9100"}[1d]))"#,
                 720,
                 86_400,
@@ -78,22 +78,22 @@ pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
     let busy = r#"avg by (instance) (rate(node_cpu_seconds_total{mode!="idle"}[5m]))"#;
     let quantile =
         "histogram_quantile(0.99, sum by (le, handler) (rate(http_request_duration_seconds_bucket[5m])))";
-    let links = "topk(5, sum by (instance) (rate(node_network_receive_bytes_total[5m])))";
+    let top_hosts = "topk(5, sum by (instance) (rate(node_network_receive_bytes_total[5m])))";
     vec![
-        instant("processors by mode, now", modes),
-        range("processors by mode, 1 h", modes, 1, 15),
-        range("processors by mode, 6 h", modes, 6, 60),
-        range("busy processors by host, 6 h", busy, 6, 60),
-        range("p99 of requests, 1 h", quantile, 1, 15),
-        range("p99 of requests, 6 h", quantile, 6, 60),
-        instant("five busiest links, now", "topk(5, rate(node_network_receive_bytes_total[5m]))"),
-        range("five busiest hosts, 1 h", links, 1, 30),
-        instant("count of names by pattern", r#"count({__name__=~"node_.*"})"#),
-        instant("count by name of all", r#"count by (__name__) ({__name__=~".+"})"#),
-        range("95 % of 30 minutes, 6 h", "quantile_over_time(0.95, node_load1[30m])", 6, 60),
-        instant("highest in 6 h", "max_over_time(node_disk_io_now[6h])"),
+        instant("CPU by mode, instant", modes),
+        range("CPU by mode, 1 h", modes, 1, 15),
+        range("CPU by mode, 6 h", modes, 6, 60),
+        range("busy CPU by host, 6 h", busy, 6, 60),
+        range("p99 request latency, 1 h", quantile, 1, 15),
+        range("p99 request latency, 6 h", quantile, 6, 60),
+        instant("five busiest links, instant", "topk(5, rate(node_network_receive_bytes_total[5m]))"),
+        range("five busiest hosts, 1 h", top_hosts, 1, 30),
+        instant("count of series by name regex", r#"count({__name__=~"node_.*"})"#),
+        instant("count of all series by name", r#"count by (__name__) ({__name__=~".+"})"#),
+        range("p95 over 30 minutes, 6 h", "quantile_over_time(0.95, node_load1[30m])", 6, 60),
+        instant("maximum over 6 h", "max_over_time(node_disk_io_now[6h])"),
         range(
-            "share of memory, 6 h",
+            "memory utilization, 6 h",
             "1 - node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes",
             6,
             60,
@@ -107,7 +107,7 @@ pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
         range("one metric of all hosts, 6 h", "node_load1", 6, 60),
         range("all metrics of one host, 6 h", r#"{instance="host-00003:9100"}"#, 6, 60),
         range(
-            "by pattern, 1 h",
+            "sum with regex matchers, 1 h",
             r#"sum by (device) (rate(node_disk_written_bytes_total{device=~"nvme.*",instance=~"host-0000[0-9]:9100"}[5m]))"#,
             1,
             15,
@@ -119,40 +119,44 @@ pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
 }
 
 /// JSON pointers to the result array in the responses of the different endpoints. The first match is used.
-const LISTS: [&str; 5] =
+const RESULT_POINTERS: [&str; 5] =
     ["/data/result", "/data", "/data/seriesCountByMetricName", "/cardinality", "/labels"];
 
 /// Runs a query once, and returns its latency in milliseconds and the number of items in the result.
 ///
 /// # Errors
 /// Fails if the query fails or its result is empty.
-pub(crate) async fn ask(client: &Client, kind: Kind, query: &Query) -> Result<(f64, usize)> {
+pub(crate) async fn run_query(
+    client: &TestClient,
+    kind: ServerKind,
+    query: &MetricsQuery,
+) -> Result<(f64, usize)> {
     let mut parameters: Vec<(&str, &str)> =
         query.parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    parameters.extend(kind.uncached());
+    parameters.extend(kind.no_cache_parameters());
     let started = Instant::now();
-    let answer = client.get(query.path, &parameters).await?.success()?;
-    let taken = started.elapsed().as_secs_f64() * 1e3;
-    let data = answer.json()?;
-    let list = LISTS.iter().find_map(|path| data.pointer(path)?.as_array());
-    let items = list.with_context(|| format!("an answer without a list: {}", answer.text()))?.len();
+    let response = client.get(query.path, &parameters).await?.success()?;
+    let latency_ms = started.elapsed().as_secs_f64() * 1e3;
+    let data = response.json()?;
+    let list = RESULT_POINTERS.iter().find_map(|path| data.pointer(path)?.as_array());
+    let items = list.with_context(|| format!("response has no result array: {}", response.text()))?.len();
     if items == 0 {
-        bail!("{} answers nothing to {}", kind.name(), query.name);
+        bail!("{} returned an empty result for {}", kind.name(), query.name);
     }
-    Ok((taken, items))
+    Ok((latency_ms, items))
 }
 
 /// A server or cluster that receives queries.
-pub(crate) struct Answerer {
+pub(crate) struct QueryTarget {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
-    pub(crate) client: Client,
+    pub(crate) kind: ServerKind,
+    pub(crate) client: TestClient,
     /// The processes whose CPU time is measured.
     pub(crate) pids: Vec<u32>,
 }
 
-impl Answerer {
-    pub(crate) fn of(server: &Server) -> Self {
+impl QueryTarget {
+    pub(crate) fn from_server(server: &MetricsServer) -> Self {
         Self {
             name: server.kind.name(),
             kind: server.kind,
@@ -170,8 +174,13 @@ impl Answerer {
 ///
 /// # Errors
 /// Fails if a query fails or its result is empty.
-pub(crate) async fn warm(servers: &[Server], query: &Query, asks: usize) -> Result<Vec<Timing>> {
-    by_turns(&servers.iter().map(Answerer::of).collect::<Vec<_>>(), query, asks).await
+pub(crate) async fn time_warm(
+    servers: &[MetricsServer],
+    query: &MetricsQuery,
+    query_runs: usize,
+) -> Result<Vec<MetricsQueryTiming>> {
+    time_interleaved(&servers.iter().map(QueryTarget::from_server).collect::<Vec<_>>(), query, query_runs)
+        .await
 }
 
 /// Times a query on each target after a warm-up. Wall time is measured with the targets interleaved, and CPU
@@ -179,27 +188,38 @@ pub(crate) async fn warm(servers: &[Server], query: &Query, asks: usize) -> Resu
 ///
 /// # Errors
 /// Fails if a query fails or its result is empty.
-pub(crate) async fn by_turns(servers: &[Answerer], query: &Query, asks: usize) -> Result<Vec<Timing>> {
+pub(crate) async fn time_interleaved(
+    targets: &[QueryTarget],
+    query: &MetricsQuery,
+    query_runs: usize,
+) -> Result<Vec<MetricsQueryTiming>> {
     let mut timings = Vec::new();
-    for server in servers {
+    for target in targets {
         let mut items = 0;
-        for _ in 0..UNCOUNTED {
-            items = ask(&server.client, server.kind, query).await?.1;
+        for _ in 0..WARMUP_RUNS {
+            items = run_query(&target.client, target.kind, query).await?.1;
         }
-        let (query, server) = (query.name, server.name);
-        timings.push(Timing { query, server, kind: "warm", wall_ms: vec![], cpu_ms: None, items });
+        let (query, server) = (query.name, target.name);
+        timings.push(MetricsQueryTiming {
+            query,
+            server,
+            kind: "warm",
+            wall_ms: vec![],
+            cpu_ms: None,
+            items,
+        });
     }
-    for _ in 0..asks {
-        for (server, timing) in servers.iter().zip(&mut timings) {
-            timing.wall_ms.push(ask(&server.client, server.kind, query).await?.0);
+    for _ in 0..query_runs {
+        for (target, timing) in targets.iter().zip(&mut timings) {
+            timing.wall_ms.push(run_query(&target.client, target.kind, query).await?.0);
         }
     }
-    for (server, timing) in servers.iter().zip(&mut timings) {
-        let before = server.cpu_s()?;
-        for _ in 0..IN_A_ROW {
-            ask(&server.client, server.kind, query).await?;
+    for (target, timing) in targets.iter().zip(&mut timings) {
+        let cpu_before = target.cpu_s()?;
+        for _ in 0..CPU_RUNS {
+            run_query(&target.client, target.kind, query).await?;
         }
-        timing.cpu_ms = Some((server.cpu_s()? - before) * 1e3 / IN_A_ROW as f64);
+        timing.cpu_ms = Some((target.cpu_s()? - cpu_before) * 1e3 / CPU_RUNS as f64);
     }
     Ok(timings)
 }
@@ -209,13 +229,13 @@ pub(crate) async fn by_turns(servers: &[Answerer], query: &Query, asks: usize) -
 ///
 /// # Errors
 /// Fails if a server does not start or a query fails.
-pub(crate) async fn cold(
-    servers: &[(Kind, PathBuf)],
-    programs: &Programs,
-    query: &Query,
-    asks: usize,
-) -> Result<Vec<Timing>> {
-    let of = |(kind, _): &(Kind, PathBuf)| Timing {
+pub(crate) async fn time_cold(
+    servers: &[(ServerKind, PathBuf)],
+    binaries: &ServerBinaries,
+    query: &MetricsQuery,
+    query_runs: usize,
+) -> Result<Vec<MetricsQueryTiming>> {
+    let empty_timing = |(kind, _): &(ServerKind, PathBuf)| MetricsQueryTiming {
         query: query.name,
         server: kind.name(),
         kind: "cold",
@@ -223,13 +243,13 @@ pub(crate) async fn cold(
         cpu_ms: None,
         items: 0,
     };
-    let mut timings: Vec<Timing> = servers.iter().map(of).collect();
-    for _ in 0..asks {
-        for ((kind, data), timing) in servers.iter().zip(&mut timings) {
-            proc::forget_files(data);
-            let server = Server::start(*kind, programs, data).await?;
-            let (taken, items) = ask(&server.client(), *kind, query).await?;
-            timing.wall_ms.push(taken);
+    let mut timings: Vec<MetricsQueryTiming> = servers.iter().map(empty_timing).collect();
+    for _ in 0..query_runs {
+        for ((kind, data_dir), timing) in servers.iter().zip(&mut timings) {
+            proc::drop_page_cache(data_dir);
+            let server = MetricsServer::start(*kind, binaries, data_dir).await?;
+            let (latency_ms, items) = run_query(&server.client(), *kind, query).await?;
+            timing.wall_ms.push(latency_ms);
             timing.items = items;
             server.stop().await?;
         }

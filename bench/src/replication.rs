@@ -6,19 +6,20 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
-use tricord_testkit::{Client, LocalCluster, Shape};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient};
 
-use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
-use crate::load::{Scenario, Wire};
+use crate::ingest::{self, AckStats, SCRAPES_PER_BATCH, ScenarioLoad};
+use crate::load::{LoadScenario, WriteProtocol};
 use crate::proc;
 
 const DATA_NODES: u16 = 3;
 
 /// Measurements of one ingestion round on a cluster.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Copies {
+pub(crate) struct ReplicationRound {
     /// Replicas per shard.
-    pub(crate) copies: u32,
+    #[serde(rename = "copies")]
+    pub(crate) replicas: u32,
     pub(crate) samples: u64,
     pub(crate) wall_s: f64,
     /// CPU time of all cluster processes, per million samples.
@@ -40,14 +41,14 @@ fn cpu_s(cluster: &LocalCluster, role: &str) -> Result<f64> {
 ///
 /// # Errors
 /// Fails if the cluster does not start.
-pub(crate) async fn start(tricord: &Path, copies: u32) -> Result<LocalCluster> {
-    let shape = Shape {
+pub(crate) async fn start_cluster(tricord: &Path, replicas: u32) -> Result<LocalCluster> {
+    let shape = ClusterTopology {
         data_nodes: DATA_NODES,
         shards: 64,
-        replicas: copies,
-        min_insync: copies.min(2),
+        replicas: replicas,
+        min_insync: replicas.min(2),
         flags: vec!["--own-telemetry=false".to_owned(), "--retention=0".to_owned()],
-        ..Shape::default()
+        ..ClusterTopology::default()
     };
     LocalCluster::start(tricord, &shape).await
 }
@@ -56,31 +57,40 @@ pub(crate) async fn start(tricord: &Path, copies: u32) -> Result<LocalCluster> {
 ///
 /// # Errors
 /// Fails if the cluster does not start or does not acknowledge every sample.
-pub(crate) async fn round(tricord: &Path, copies: u32, scenario: Scenario, start_ms: i64) -> Result<Copies> {
-    let cluster = start(tricord, copies).await?;
-    let ingester: Client = cluster.ingester()?;
-    let mut load = Load::new(scenario, Wire::V1, start_ms);
-    let mut stretches = Vec::new();
-    while let Some(stretch) = load.next(TICKS_TOGETHER)? {
-        stretches.push(stretch);
+pub(crate) async fn run_round(
+    tricord: &Path,
+    replicas: u32,
+    scenario: LoadScenario,
+    start_ms: i64,
+) -> Result<ReplicationRound> {
+    let cluster = start_cluster(tricord, replicas).await?;
+    let ingester: TestClient = cluster.ingester()?;
+    let mut load = ScenarioLoad::new(scenario, WriteProtocol::V1, start_ms);
+    let mut batches = Vec::new();
+    while let Some(batch) = load.next_batch(SCRAPES_PER_BATCH)? {
+        batches.push(batch);
     }
-    let (started, before, nodes_before) = (Instant::now(), cpu_s(&cluster, "")?, cpu_s(&cluster, "querier")?);
-    let mut acked = Acked::default();
-    for stretch in stretches {
-        ingest::send_to(&ingester, Wire::V1, stretch, &mut acked).await.context("writing to the cluster")?;
+    let (started, cpu_before, nodes_before) =
+        (Instant::now(), cpu_s(&cluster, "")?, cpu_s(&cluster, "querier")?);
+    let mut acks = AckStats::default();
+    for batch in batches {
+        ingest::send_batch_to(&ingester, WriteProtocol::V1, batch, &mut acks)
+            .await
+            .context("cannot write to the cluster")?;
     }
     let wall_s = started.elapsed().as_secs_f64();
-    let million = scenario.samples() as f64 / 1e6;
-    let (all, nodes) = (cpu_s(&cluster, "")? - before, cpu_s(&cluster, "querier")? - nodes_before);
-    ensure!(acked.samples == scenario.samples(), "{} samples were acknowledged", acked.samples);
-    let samples = acked.samples;
-    let (ack_p50_ms, ack_p99_ms) = acked.quantiles();
-    Ok(Copies {
-        copies,
+    let million_samples = scenario.samples() as f64 / 1e6;
+    let (total_cpu_s, nodes_cpu_s) =
+        (cpu_s(&cluster, "")? - cpu_before, cpu_s(&cluster, "querier")? - nodes_before);
+    ensure!(acks.samples == scenario.samples(), "the cluster acknowledged only {} samples", acks.samples);
+    let samples = acks.samples;
+    let (ack_p50_ms, ack_p99_ms) = acks.p50_and_p99_ms();
+    Ok(ReplicationRound {
+        replicas,
         samples,
         wall_s,
-        cpu_s_per_million: all / million,
-        data_nodes_s_per_million: nodes / million,
+        cpu_s_per_million: total_cpu_s / million_samples,
+        data_nodes_s_per_million: nodes_cpu_s / million_samples,
         samples_per_s: samples as f64 / wall_s,
         ack_p50_ms,
         ack_p99_ms,

@@ -4,7 +4,7 @@
 pub(crate) const SAMPLES_PER_REQUEST: usize = 2_000;
 
 /// A request body and the number of samples in it.
-pub(crate) struct Request {
+pub(crate) struct EncodedRequest {
     pub(crate) body: Vec<u8>,
     pub(crate) samples: u64,
 }

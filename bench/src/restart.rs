@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
-use tricord_testkit::START_LIMIT;
+use tricord_testkit::START_TIMEOUT;
 
 use crate::fleet::SERIES_PER_HOST;
-use crate::ingest::{self, Acked, Load};
-use crate::load::{Scenario, Wire, hosts_up};
+use crate::ingest::{self, AckStats, ScenarioLoad};
+use crate::load::{LoadScenario, WriteProtocol, hosts_up_request};
 use crate::proc;
-use crate::server::{Kind, Programs, Server};
+use crate::server::{MetricsServer, ServerBinaries, ServerKind};
 
 /// Interval between readiness checks of a starting server.
-const POLL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// For servers other than Tricord, samples count as lost if they are still missing after this many seconds.
-const LOST_AFTER_S: f64 = 5.0;
+const LOSS_TIMEOUT_S: f64 = 5.0;
 
 /// Measurements of one restart.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Restart {
+pub(crate) struct RestartStats {
     pub(crate) server: &'static str,
     pub(crate) scenario: &'static str,
     pub(crate) series: usize,
@@ -33,14 +33,15 @@ pub(crate) struct Restart {
     pub(crate) ready_s: f64,
     /// Time from process start until the first acknowledged write.
     pub(crate) first_write_s: f64,
-    pub(crate) answer: Answer,
+    #[serde(rename = "answer")]
+    pub(crate) result: FirstCompleteResult,
     /// Peak resident memory from process start until all three probes have succeeded.
     pub(crate) highest_memory_bytes: u64,
 }
 
 /// The first query result that counts all surviving samples of one metric on all hosts.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Answer {
+pub(crate) struct FirstCompleteResult {
     /// Time since process start.
     pub(crate) after_s: f64,
     /// Samples of the metric that were acknowledged before the kill.
@@ -56,29 +57,28 @@ pub(crate) struct Answer {
 ///
 /// # Errors
 /// Fails if the server does not start or does not acknowledge every sample.
-pub(crate) async fn fill(
-    kind: Kind,
-    programs: &Programs,
-    data: &Path,
-    scenario: Scenario,
+pub(crate) async fn start_and_fill(
+    kind: ServerKind,
+    binaries: &ServerBinaries,
+    data_dir: &Path,
+    scenario: LoadScenario,
     start_ms: i64,
-) -> Result<Server> {
-    if data.exists() {
-        std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
+) -> Result<MetricsServer> {
+    if data_dir.exists() {
+        std::fs::remove_dir_all(data_dir).with_context(|| format!("cannot remove {}", data_dir.display()))?;
     }
-    let server = Server::start(kind, programs, data).await?;
-    let make = |mut load: Load| {
-        tokio::task::spawn_blocking(move || {
-            load.next(1).map(|stretch| stretch.map(|stretch| (load, stretch)))
-        })
+    let server = MetricsServer::start(kind, binaries, data_dir).await?;
+    let spawn_next_batch = |mut load: ScenarioLoad| {
+        tokio::task::spawn_blocking(move || load.next_batch(1).map(|batch| batch.map(|batch| (load, batch))))
     };
-    let (mut acked, mut making) = (Acked::default(), make(Load::new(scenario, Wire::V1, start_ms)));
-    while let Some((load, stretch)) = making.await?? {
-        making = make(load);
-        let sent = ingest::send(&server, Wire::V1, stretch, &mut acked).await;
+    let (mut acks, mut next_batch) =
+        (AckStats::default(), spawn_next_batch(ScenarioLoad::new(scenario, WriteProtocol::V1, start_ms)));
+    while let Some((load, batch)) = next_batch.await?? {
+        next_batch = spawn_next_batch(load);
+        let sent = ingest::send_batch(&server, WriteProtocol::V1, batch, &mut acks).await;
         sent.with_context(|| server.process.log())?;
     }
-    ensure!(acked.samples == scenario.samples(), "{} samples were acknowledged", acked.samples);
+    ensure!(acks.samples == scenario.samples(), "the server acknowledged only {} samples", acks.samples);
     Ok(server)
 }
 
@@ -91,101 +91,110 @@ pub(crate) async fn fill(
 /// # Errors
 /// Fails if the server does not recover, or if Tricord has lost samples.
 pub(crate) async fn measure(
-    mut server: Server,
-    programs: &Programs,
-    scenario: Scenario,
+    mut server: MetricsServer,
+    binaries: &ServerBinaries,
+    scenario: LoadScenario,
     end_ms: i64,
-    again: bool,
-) -> Result<Restart> {
-    let (kind, data) = (server.kind, server.data.clone());
-    let before = proc::memory(server.pid())?;
+    keep_data: bool,
+) -> Result<RestartStats> {
+    let (kind, data_dir) = (server.kind, server.data_dir.clone());
+    let memory_before = proc::memory(server.pid())?;
     server.process.kill().await?;
-    let body = hosts_up(end_ms)?;
-    let mut server = Server::spawn(kind, programs, &data, None, &[])?;
+    let body = hosts_up_request(end_ms)?;
+    let mut server = MetricsServer::spawn(kind, binaries, &data_dir, None, &[])?;
     let probes = tokio::try_join!(
-        first_ready(&server),
-        first_write(&server, &body),
-        first_answer(&server, scenario, end_ms)
+        time_to_ready(&server),
+        time_to_first_write(&server, &body),
+        first_complete_result(&server, scenario, end_ms)
     );
-    let (ready_s, first_write_s, answer) =
-        probes.with_context(|| format!("{} did not come back:\n{}", kind.name(), server.process.log()))?;
-    let highest_memory_bytes = proc::memory(server.pid())?.highest;
-    if again {
+    let (ready_s, first_write_s, result) =
+        probes.with_context(|| format!("{} did not recover:\n{}", kind.name(), server.process.log()))?;
+    let highest_memory_bytes = proc::memory(server.pid())?.peak;
+    if keep_data {
         server.process.kill().await?;
     } else {
         server.stop().await?;
     }
-    Ok(Restart {
+    Ok(RestartStats {
         server: kind.name(),
         scenario: scenario.name,
         series: scenario.series,
         samples: scenario.samples(),
-        anonymous_bytes: before.anonymous,
-        highest_before_bytes: before.highest,
+        anonymous_bytes: memory_before.anonymous,
+        highest_before_bytes: memory_before.peak,
         ready_s,
         first_write_s,
-        answer,
+        result,
         highest_memory_bytes,
     })
 }
 
 /// Returns the delay between write or query attempts. Rejecting them takes CPU time from the recovery that is
 /// being measured, so the delay grows to 1% of the elapsed time.
-fn pause(server: &Server) -> Duration {
-    POLL.max(server.started.elapsed() / 100)
+fn retry_delay(server: &MetricsServer) -> Duration {
+    POLL_INTERVAL.max(server.started.elapsed() / 100)
 }
 
 /// Retries `attempt` until it succeeds or the startup timeout expires. Returns its result and the seconds
 /// since process start.
-async fn first<T>(
-    server: &Server,
-    pause: fn(&Server) -> Duration,
+async fn retry_until_success<T>(
+    server: &MetricsServer,
+    retry_delay: fn(&MetricsServer) -> Duration,
     attempt: impl AsyncFn() -> Result<T>,
 ) -> Result<(T, f64)> {
     loop {
         match attempt().await {
-            Ok(done) => return Ok((done, server.started.elapsed().as_secs_f64())),
-            Err(error) if server.started.elapsed() > START_LIMIT => return Err(error),
-            Err(_) => tokio::time::sleep(pause(server)).await,
+            Ok(value) => return Ok((value, server.started.elapsed().as_secs_f64())),
+            Err(error) if server.started.elapsed() > START_TIMEOUT => return Err(error),
+            Err(_) => tokio::time::sleep(retry_delay(server)).await,
         }
     }
 }
 
-async fn first_ready(server: &Server) -> Result<f64> {
-    Ok(first(server, |_| POLL, async || server.ready().await).await?.1)
+async fn time_to_ready(server: &MetricsServer) -> Result<f64> {
+    Ok(retry_until_success(server, |_| POLL_INTERVAL, async || server.check_ready().await).await?.1)
 }
 
-async fn first_write(server: &Server, body: &[u8]) -> Result<f64> {
-    let (path, headers) = Wire::V1.endpoint();
+async fn time_to_first_write(server: &MetricsServer, body: &[u8]) -> Result<f64> {
+    let (path, headers) = WriteProtocol::V1.endpoint();
     let write = async || server.probe.post(path, &headers, body.to_vec()).await?.success();
-    Ok(first(server, pause, write).await?.1)
+    Ok(retry_until_success(server, retry_delay, write).await?.1)
 }
 
-async fn first_answer(server: &Server, scenario: Scenario, end_ms: i64) -> Result<Answer> {
+async fn first_complete_result(
+    server: &MetricsServer,
+    scenario: LoadScenario,
+    end_ms: i64,
+) -> Result<FirstCompleteResult> {
     let acknowledged = scenario.samples() / SERIES_PER_HOST as u64;
-    let query = format!("sum(count_over_time(node_load1[{}s]))", scenario.span_ms() / 1000 + 60);
+    let query = format!("sum(count_over_time(node_load1[{}s]))", scenario.duration_ms() / 1000 + 60);
     let time = (end_ms / 1000).to_string();
     let mut parameters = vec![("query", query.as_str()), ("time", time.as_str())];
-    parameters.extend(server.kind.uncached());
+    parameters.extend(server.kind.no_cache_parameters());
     let count = async || {
         let data = server.probe.api("/api/v1/query", &parameters).await?;
         anyhow::Ok(data["result"][0]["value"][1].as_str().unwrap_or("0").parse::<f64>()? as u64)
     };
-    let (found, after_s) = first(server, pause, &count).await?;
-    let (mut answer, mut answers) = (Answer { after_s, acknowledged, found, incomplete_before: 0 }, 1);
-    while answer.found != acknowledged {
-        ensure!(server.started.elapsed() < START_LIMIT, "{query} is {}, not {acknowledged}", answer.found);
-        tokio::time::sleep(pause(server)).await;
-        let (found, after_s) = first(server, pause, &count).await?;
-        if found != answer.found {
-            answer = Answer { after_s, acknowledged, found, incomplete_before: answers };
-        } else if server.kind != Kind::Tricord
+    let (found, after_s) = retry_until_success(server, retry_delay, &count).await?;
+    let (mut result, mut responses) =
+        (FirstCompleteResult { after_s, acknowledged, found, incomplete_before: 0 }, 1);
+    while result.found != acknowledged {
+        ensure!(
+            server.started.elapsed() < START_TIMEOUT,
+            "{query} returned {}, expected {acknowledged}",
+            result.found
+        );
+        tokio::time::sleep(retry_delay(server)).await;
+        let (found, after_s) = retry_until_success(server, retry_delay, &count).await?;
+        if found != result.found {
+            result = FirstCompleteResult { after_s, acknowledged, found, incomplete_before: responses };
+        } else if server.kind != ServerKind::Tricord
             && found < acknowledged
-            && after_s - answer.after_s > LOST_AFTER_S
+            && after_s - result.after_s > LOSS_TIMEOUT_S
         {
             break;
         }
-        answers += 1;
+        responses += 1;
     }
-    Ok(answer)
+    Ok(result)
 }

@@ -10,150 +10,169 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use self::cluster::Traffic;
-use crate::comparison::Results;
-use crate::ingest::Round;
-use crate::load::{Scenario, Wire};
-use crate::queries::Timing;
-use crate::restart::Restart;
-use crate::server::{Kind, Programs, Server};
-use crate::wait_for_idle::wait_for_quiet;
+use self::cluster::QueryTraffic;
+use crate::comparison::ComparisonResults;
+use crate::ingest::IngestRound;
+use crate::load::{LoadScenario, WriteProtocol};
+use crate::queries::MetricsQueryTiming;
+use crate::restart::RestartStats;
+use crate::server::{MetricsServer, ServerBinaries, ServerKind};
+use crate::wait_for_idle::wait_for_idle_machine;
 use crate::{
-    churn, ingest, label_queries, logs, queries, replication, report, restart, rules, say, tenants, traces,
+    churn, ingest, label_queries, logs, print_progress, queries, replication, report, restart, rules,
+    tenants, traces,
 };
 
 /// The settings, output file and accumulated results of a benchmark run.
-pub(crate) struct Bench {
-    pub(crate) programs: Programs,
+pub(crate) struct BenchRunner {
+    pub(crate) binaries: ServerBinaries,
     pub(crate) dir: PathBuf,
-    pub(crate) servers: Vec<Kind>,
+    pub(crate) servers: Vec<ServerKind>,
     pub(crate) start_ms: i64,
     pub(crate) rounds: usize,
-    pub(crate) asks: usize,
-    pub(crate) keep: bool,
-    pub(crate) raw: File,
-    pub(crate) measured: Measured,
+    pub(crate) query_runs: usize,
+    pub(crate) keep_data: bool,
+    pub(crate) raw_file: File,
+    pub(crate) measurements: Measurements,
 }
 
 /// The measurements that the final summary table is built from.
 #[derive(Default)]
-pub(crate) struct Measured {
-    pub(crate) rounds: Vec<Round>,
-    pub(crate) timings: Vec<Timing>,
-    pub(crate) restarts: Vec<Restart>,
-    pub(crate) traffic: Vec<Traffic>,
+pub(crate) struct Measurements {
+    pub(crate) rounds: Vec<IngestRound>,
+    pub(crate) timings: Vec<MetricsQueryTiming>,
+    pub(crate) restarts: Vec<RestartStats>,
+    pub(crate) traffic: Vec<QueryTraffic>,
 }
 
-impl Bench {
+impl BenchRunner {
     /// Returns the metrics servers that a part uses.
-    pub(crate) fn servers_of(&self, part: &str) -> Vec<Kind> {
-        let without = |left_out| self.servers.iter().copied().filter(|kind| *kind != left_out).collect();
+    pub(crate) fn servers_for(&self, part: &str) -> Vec<ServerKind> {
+        let without = |excluded| self.servers.iter().copied().filter(|kind| *kind != excluded).collect();
         match part {
             "ingest" | "query" | "cold" | "month" | "million" | "lists" | "churn" => self.servers.clone(),
-            "window" => without(Kind::Prometheus),
-            "rules" => without(Kind::Victoria),
-            _ => vec![Kind::Tricord],
+            "window" => without(ServerKind::Prometheus),
+            "rules" => without(ServerKind::Victoria),
+            _ => vec![ServerKind::Tricord],
         }
     }
 
     /// Part `ingest`: runs the ingestion rounds for each scenario, protocol and server.
-    pub(crate) async fn ingest(&mut self, scenarios: &[Scenario], wires: &[Wire]) -> Result<String> {
-        let mut rounds: Vec<Round> = Vec::new();
-        for number in 0..self.rounds {
-            for (scenario, wire) in
-                scenarios.iter().flat_map(|scenario| wires.iter().map(move |wire| (*scenario, *wire)))
+    pub(crate) async fn run_ingest(
+        &mut self,
+        scenarios: &[LoadScenario],
+        protocols: &[WriteProtocol],
+    ) -> Result<String> {
+        let mut rounds: Vec<IngestRound> = Vec::new();
+        for round_index in 0..self.rounds {
+            for (scenario, protocol) in scenarios
+                .iter()
+                .flat_map(|scenario| protocols.iter().map(move |protocol| (*scenario, *protocol)))
             {
-                let mut kinds: Vec<Kind> =
-                    self.servers.iter().copied().filter(|kind| kind.takes(wire)).collect();
+                let mut kinds: Vec<ServerKind> =
+                    self.servers.iter().copied().filter(|kind| kind.supports(protocol)).collect();
                 // Reverse the order in every other round, so that no server always goes first.
-                if number % 2 == 1 {
+                if round_index % 2 == 1 {
                     kinds.reverse();
                 }
                 for kind in kinds {
-                    let (server, round) = self.write(kind, (scenario, wire), true).await?;
+                    let (server, round) = self.run_ingest_round(kind, (scenario, protocol), true).await?;
                     server.stop().await?;
                     rounds.push(round);
                 }
             }
         }
-        Ok(report::writing(&rounds))
+        Ok(report::ingest_table(&rounds))
     }
 
-    async fn write(
+    async fn run_ingest_round(
         &mut self,
-        kind: Kind,
-        (scenario, wire): (Scenario, Wire),
-        settle: bool,
-    ) -> Result<(Server, Round)> {
-        wait_for_quiet().await;
-        let data = self.data(kind, scenario);
-        let start_ms = self.start_ms - scenario.span_ms();
-        let (server, round) =
-            ingest::round(kind, &self.programs, &data, (scenario, wire), start_ms, settle).await?;
-        say(&format!(
-            "{} {} {}: {:.2} CPU-s per million samples, {:.0} samples/s, others {:.1} CPU-s, disk {:.2} B/sample",
+        kind: ServerKind,
+        (scenario, protocol): (LoadScenario, WriteProtocol),
+        should_compact: bool,
+    ) -> Result<(MetricsServer, IngestRound)> {
+        wait_for_idle_machine().await;
+        let data_dir = self.data_dir(kind, scenario);
+        let start_ms = self.start_ms - scenario.duration_ms();
+        let (server, round) = ingest::run_round(
+            kind,
+            &self.binaries,
+            &data_dir,
+            (scenario, protocol),
+            start_ms,
+            should_compact,
+        )
+        .await?;
+        print_progress(&format!(
+            "{} {} {}: {:.2} CPU-s per million samples, {:.0} samples/s, other processes {:.1} CPU-s, \
+             disk {:.2} B/sample",
             kind.name(),
             scenario.name,
-            wire.name(),
+            protocol.name(),
             round.cpu_s_per_million,
             round.samples_per_s,
             round.others_s,
             round.disk_bytes_per_sample.unwrap_or(f64::NAN)
         ));
-        self.note(&round)?;
-        self.measured.rounds.push(round.clone());
+        self.record(&round)?;
+        self.measurements.rounds.push(round.clone());
         Ok((server, round))
     }
 
-    fn data(&self, kind: Kind, scenario: Scenario) -> PathBuf {
+    fn data_dir(&self, kind: ServerKind, scenario: LoadScenario) -> PathBuf {
         self.dir.join(format!("{}-{}", kind.name(), scenario.name.replace(' ', "-")))
     }
 
     /// Parts `query`, `cold` and `month`: writes a scenario to each server, then times the queries.
-    pub(crate) async fn query(&mut self, scenario: Scenario, cold: bool) -> Result<String> {
+    pub(crate) async fn run_queries(&mut self, scenario: LoadScenario, is_cold: bool) -> Result<String> {
         let mut servers = Vec::new();
         for kind in self.servers.clone() {
-            let (server, _) = self.write(kind, (scenario, Wire::V1), true).await?;
+            let (server, _) = self.run_ingest_round(kind, (scenario, WriteProtocol::V1), true).await?;
             server.stop().await?;
-            if !cold {
-                servers.push(Server::start(kind, &self.programs, &self.data(kind, scenario)).await?);
+            if !is_cold {
+                servers
+                    .push(MetricsServer::start(kind, &self.binaries, &self.data_dir(kind, scenario)).await?);
             }
         }
-        let mut timings: Vec<Timing> = Vec::new();
-        for query in queries::of(scenario, self.start_ms - scenario.span_ms()) {
-            let new = match cold {
-                false => queries::warm(&servers, &query, self.asks).await?,
+        let mut timings: Vec<MetricsQueryTiming> = Vec::new();
+        for query in queries::build_queries(scenario, self.start_ms - scenario.duration_ms()) {
+            let query_timings = match is_cold {
+                false => queries::time_warm(&servers, &query, self.query_runs).await?,
                 true => {
                     let servers: Vec<_> =
-                        self.servers.iter().map(|kind| (*kind, self.data(*kind, scenario))).collect();
-                    queries::cold(&servers, &self.programs, &query, self.asks).await?
+                        self.servers.iter().map(|kind| (*kind, self.data_dir(*kind, scenario))).collect();
+                    queries::time_cold(&servers, &self.binaries, &query, self.query_runs).await?
                 }
             };
-            if new.windows(2).any(|pair| pair[0].items != pair[1].items) {
-                let items: Vec<_> = new.iter().map(|timing| (timing.server, timing.items)).collect();
-                say(&format!("{}: the servers answer different numbers of items: {items:?}", query.name));
+            if query_timings.windows(2).any(|pair| pair[0].items != pair[1].items) {
+                let items: Vec<_> =
+                    query_timings.iter().map(|timing| (timing.server, timing.items)).collect();
+                print_progress(&format!(
+                    "{}: the servers returned different numbers of items: {items:?}",
+                    query.name
+                ));
             }
-            say(&format!("{} is asked", query.name));
-            new.iter().try_for_each(|timing| self.note(timing))?;
-            timings.extend(new);
+            print_progress(&format!("measured query: {}", query.name));
+            query_timings.iter().try_for_each(|timing| self.record(timing))?;
+            timings.extend(query_timings);
         }
         for server in servers {
             server.stop().await?;
         }
-        self.measured.timings.extend(timings.iter().cloned());
-        Ok(report::asking(&timings, if cold { "cold" } else { "warm" }))
+        self.measurements.timings.extend(timings.iter().cloned());
+        Ok(report::query_table(&timings, if is_cold { "cold" } else { "warm" }))
     }
 
     /// Part `million`: measures memory usage and restart time with a million series in the head.
-    pub(crate) async fn million(&mut self) -> Result<String> {
-        let scenario = Scenario::MILLION;
-        let (mut rounds, mut restarts): (Vec<Round>, Vec<Restart>) = (Vec::new(), Vec::new());
+    pub(crate) async fn run_million(&mut self) -> Result<String> {
+        let scenario = LoadScenario::MILLION;
+        let (mut rounds, mut restarts): (Vec<IngestRound>, Vec<RestartStats>) = (Vec::new(), Vec::new());
         for kind in self.servers.clone() {
-            let (server, round) = self.write(kind, (scenario, Wire::V1), false).await?;
+            let (server, round) = self.run_ingest_round(kind, (scenario, WriteProtocol::V1), false).await?;
             rounds.push(round);
-            restarts.push(self.restart(server, scenario).await?);
+            restarts.push(self.measure_restart(server, scenario).await?);
         }
-        Ok(format!("{}\n{}", report::writing(&rounds), report::restarts(&restarts)))
+        Ok(format!("{}\n{}", report::ingest_table(&rounds), report::restart_table(&restarts)))
     }
 
     /// Part `window`: measures memory usage and restart time with a full window of a million series in the
@@ -162,149 +181,161 @@ impl Bench {
     /// Prometheus is skipped, because writing the load would take half an hour. The size of a
     /// garbage-collected heap varies between measurements, so the part runs up to three rounds of about five
     /// minutes each.
-    pub(crate) async fn window(&mut self) -> Result<String> {
-        let (scenario, mut restarts) = (Scenario::WINDOW, Vec::new());
-        let start_ms = self.start_ms - scenario.span_ms();
-        for kind in self.servers_of("window").repeat(self.rounds.min(3)) {
-            wait_for_quiet().await;
-            let data = self.data(kind, scenario);
-            let server = restart::fill(kind, &self.programs, &data, scenario, start_ms).await?;
-            restarts.push(self.restart(server, scenario).await?);
+    pub(crate) async fn run_window(&mut self) -> Result<String> {
+        let (scenario, mut restarts) = (LoadScenario::WINDOW, Vec::new());
+        let start_ms = self.start_ms - scenario.duration_ms();
+        for kind in self.servers_for("window").repeat(self.rounds.min(3)) {
+            wait_for_idle_machine().await;
+            let data_dir = self.data_dir(kind, scenario);
+            let server = restart::start_and_fill(kind, &self.binaries, &data_dir, scenario, start_ms).await?;
+            restarts.push(self.measure_restart(server, scenario).await?);
         }
-        Ok(report::restarts(&restarts))
+        Ok(report::restart_table(&restarts))
     }
 
     /// Part `copies`: measures the ingestion cost of a cluster with one and with three replicas per shard.
-    pub(crate) async fn copies(&mut self) -> Result<String> {
-        let (scenario, mut all) = (Scenario::A, Vec::new());
-        let start_ms = self.start_ms - scenario.span_ms();
+    pub(crate) async fn run_replication(&mut self) -> Result<String> {
+        let (scenario, mut rounds) = (LoadScenario::A, Vec::new());
+        let start_ms = self.start_ms - scenario.duration_ms();
         for _ in 0..self.rounds {
-            for copies in [1, 3] {
-                wait_for_quiet().await;
-                let round = replication::round(&self.programs.tricord, copies, scenario, start_ms).await?;
-                say(&format!("{copies} copies: {:.2} CPU-s per million samples", round.cpu_s_per_million));
-                self.note(&round)?;
-                all.push(round);
+            for replicas in [1, 3] {
+                wait_for_idle_machine().await;
+                let round =
+                    replication::run_round(&self.binaries.tricord, replicas, scenario, start_ms).await?;
+                print_progress(&format!(
+                    "{replicas} replicas: {:.2} CPU-s per million samples",
+                    round.cpu_s_per_million
+                ));
+                self.record(&round)?;
+                rounds.push(round);
             }
         }
-        Ok(report::copies(&all))
+        Ok(report::replication_table(&rounds))
     }
 
-    async fn restart(&mut self, server: Server, scenario: Scenario) -> Result<Restart> {
+    async fn measure_restart(
+        &mut self,
+        server: MetricsServer,
+        scenario: LoadScenario,
+    ) -> Result<RestartStats> {
         let kind = server.kind;
-        let restart = restart::measure(server, &self.programs, scenario, self.start_ms, self.keep).await?;
-        self.note(&restart)?;
-        self.measured.restarts.push(restart.clone());
-        if !self.keep {
-            std::fs::remove_dir_all(self.data(kind, scenario))?;
+        let restart =
+            restart::measure(server, &self.binaries, scenario, self.start_ms, self.keep_data).await?;
+        self.record(&restart)?;
+        self.measurements.restarts.push(restart.clone());
+        if !self.keep_data {
+            std::fs::remove_dir_all(self.data_dir(kind, scenario))?;
         }
         Ok(restart)
     }
 
     /// Part `lists`: times label and series queries over a day with `series` distinct series.
-    pub(crate) async fn lists(&mut self, series: usize) -> Result<String> {
-        let start_ms = self.start_ms - label_queries::span_ms();
-        let questions = label_queries::questions(series, start_ms);
-        let (mut days, mut all) = (Vec::new(), Vec::new());
+    pub(crate) async fn run_label_queries(&mut self, series: usize) -> Result<String> {
+        let start_ms = self.start_ms - label_queries::duration_ms();
+        let queries = label_queries::build_queries(series, start_ms);
+        let (mut days, mut timings) = (Vec::new(), Vec::new());
         for kind in self.servers.clone() {
-            wait_for_quiet().await;
-            let data = self.dir.join(format!("{}-lists", kind.name()));
-            let (server, day) = label_queries::write(kind, &self.programs, &data, series, start_ms).await?;
-            say(&format!("{}: a day of {} series is written", day.server, day.series));
-            self.note(&day)?;
+            wait_for_idle_machine().await;
+            let data_dir = self.dir.join(format!("{}-lists", kind.name()));
+            let (server, day) =
+                label_queries::write_day(kind, &self.binaries, &data_dir, series, start_ms).await?;
+            print_progress(&format!("{}: wrote one day with {} series", day.server, day.series));
+            self.record(&day)?;
             days.push(day);
-            for query in &questions {
-                let asked = label_queries::ask(&server, query, self.asks).await?;
-                asked.iter().try_for_each(|asked| self.note(asked))?;
-                all.extend(asked);
+            for query in &queries {
+                let timing = label_queries::time_query(&server, query, self.query_runs).await?;
+                timing.iter().try_for_each(|timing| self.record(timing))?;
+                timings.extend(timing);
             }
             server.stop().await?;
         }
         // Group the timings by query, as the table expects.
-        let place = |name: &str| questions.iter().position(|query| query.name == name);
-        all.sort_by_key(|asked| place(asked.query));
-        Ok(report::lists(&days, &all))
+        let position = |name: &str| queries.iter().position(|query| query.name == name);
+        timings.sort_by_key(|timing| position(timing.query));
+        Ok(report::label_query_table(&days, &timings))
     }
 
     /// Part `churn`: simulates a day with stable hosts and with pods that are replaced every hour.
-    pub(crate) async fn churn(&mut self) -> Result<String> {
-        let (mut hours, mut quiet) = (Vec::new(), Vec::new());
+    pub(crate) async fn run_churn(&mut self) -> Result<String> {
+        let (mut hours, mut timings) = (Vec::new(), Vec::new());
         for kind in self.servers.clone() {
-            wait_for_quiet().await;
-            let (data, start_ms) =
-                (self.dir.join(format!("{}-churn", kind.name())), self.start_ms - churn::span_ms());
-            let (of_hours, of_quiet) = churn::run(kind, &self.programs, &data, start_ms, self.asks).await?;
-            of_hours.iter().try_for_each(|hour| self.note(hour))?;
-            of_quiet.iter().try_for_each(|one| self.note(one))?;
-            hours.extend(of_hours);
-            quiet.extend(of_quiet);
-            say(&format!("{}: the day is written", kind.name()));
+            wait_for_idle_machine().await;
+            let (data_dir, start_ms) =
+                (self.dir.join(format!("{}-churn", kind.name())), self.start_ms - churn::duration_ms());
+            let (server_hours, server_timings) =
+                churn::run(kind, &self.binaries, &data_dir, start_ms, self.query_runs).await?;
+            server_hours.iter().try_for_each(|hour| self.record(hour))?;
+            server_timings.iter().try_for_each(|timing| self.record(timing))?;
+            hours.extend(server_hours);
+            timings.extend(server_timings);
+            print_progress(&format!("{}: wrote one day", kind.name()));
         }
-        Ok(report::churn(&hours, &quiet))
+        Ok(report::churn_table(&hours, &timings))
     }
 
     /// Part `tenants`: measures one tenant's latency while another floods the server.
-    pub(crate) async fn tenants(&mut self) -> Result<String> {
-        wait_for_quiet().await;
-        let (seen, floods) = tenants::run(&self.programs.tricord, self.rounds).await?;
-        seen.iter().try_for_each(|seen| self.note(seen))?;
-        floods.iter().try_for_each(|sent| self.note(sent))?;
-        let table = tenants::table(&seen, &floods);
-        tenants::check(&floods).inspect_err(|_| say(&table))?;
+    pub(crate) async fn run_tenants(&mut self) -> Result<String> {
+        wait_for_idle_machine().await;
+        let (latencies, floods) = tenants::run(&self.binaries.tricord, self.rounds).await?;
+        latencies.iter().try_for_each(|latencies| self.record(latencies))?;
+        floods.iter().try_for_each(|stats| self.record(stats))?;
+        let table = tenants::render_table(&latencies, &floods);
+        tenants::check_floods(&floods).inspect_err(|_| print_progress(&table))?;
         Ok(table)
     }
 
     /// Part `rules`: measures the cost of evaluating 10,000 rules.
-    pub(crate) async fn rules(&mut self) -> Result<String> {
+    pub(crate) async fn run_rules(&mut self) -> Result<String> {
         let mut costs = Vec::new();
-        for kind in self.servers_of("rules") {
-            wait_for_quiet().await;
-            let data = self.dir.join(format!("{}-rules", kind.name()));
-            costs.push(rules::run(kind, &self.programs, &data).await?);
+        for kind in self.servers_for("rules") {
+            wait_for_idle_machine().await;
+            let data_dir = self.dir.join(format!("{}-rules", kind.name()));
+            costs.push(rules::run(kind, &self.binaries, &data_dir).await?);
         }
-        costs.iter().try_for_each(|cost| self.note(cost))?;
-        Ok(rules::table(&costs))
+        costs.iter().try_for_each(|cost| self.record(cost))?;
+        Ok(rules::render_table(&costs))
     }
 
     /// Part `logs`: compares Tricord with VictoriaLogs and Loki.
-    pub(crate) async fn logs(
+    pub(crate) async fn run_logs(
         &mut self,
         [victoria_logs, loki]: [PathBuf; 2],
         (megabytes, hours): (usize, usize),
         streams: Vec<usize>,
     ) -> Result<String> {
-        let programs = [self.programs.tricord.clone(), victoria_logs, loki];
-        let (dir, rounds, asks, start_ms) = (&self.dir, self.rounds, self.asks, self.start_ms);
-        let plan = logs::Plan { programs, dir, megabytes, hours, streams, rounds, asks, start_ms };
-        let results = logs::run(&plan).await?;
-        self.note_all(&results)?;
-        Ok(logs::TABLE.tables(&results))
+        let binaries = [self.binaries.tricord.clone(), victoria_logs, loki];
+        let (dir, rounds, query_runs, start_ms) = (&self.dir, self.rounds, self.query_runs, self.start_ms);
+        let config =
+            logs::LogsConfig { binaries, dir, megabytes, hours, streams, rounds, query_runs, start_ms };
+        let results = logs::run(&config).await?;
+        self.record_all(&results)?;
+        Ok(logs::TABLE.render(&results))
     }
 
     /// Part `traces`: compares Tricord with VictoriaTraces and Tempo.
-    pub(crate) async fn traces(
+    pub(crate) async fn run_traces(
         &mut self,
         [victoria_traces, tempo]: [PathBuf; 2],
         spans: usize,
         services: Vec<usize>,
     ) -> Result<String> {
-        let programs = [self.programs.tricord.clone(), victoria_traces, tempo];
-        let (dir, rounds, asks, start_ms) = (&self.dir, self.rounds, self.asks, self.start_ms);
-        let plan = traces::Plan { programs, dir, spans, services, rounds, asks, start_ms };
-        let results = traces::run(&plan).await?;
-        self.note_all(&results)?;
-        Ok(traces::TABLE.tables(&results))
+        let binaries = [self.binaries.tricord.clone(), victoria_traces, tempo];
+        let (dir, rounds, query_runs, start_ms) = (&self.dir, self.rounds, self.query_runs, self.start_ms);
+        let config = traces::TracesConfig { binaries, dir, spans, services, rounds, query_runs, start_ms };
+        let results = traces::run(&config).await?;
+        self.record_all(&results)?;
+        Ok(traces::TABLE.render(&results))
     }
 
-    fn note_all(&mut self, results: &Results) -> Result<()> {
-        results.written.iter().try_for_each(|written| self.note(written))?;
-        results.asked.iter().try_for_each(|asked| self.note(asked))
+    fn record_all(&mut self, results: &ComparisonResults) -> Result<()> {
+        results.ingest_results.iter().try_for_each(|result| self.record(result))?;
+        results.query_timings.iter().try_for_each(|timing| self.record(timing))
     }
 
     /// Appends a measurement to `raw.jsonl`.
-    pub(crate) fn note(&mut self, what: &impl Serialize) -> Result<()> {
-        let mut line = serde_json::to_vec(what)?;
+    pub(crate) fn record(&mut self, measurement: &impl Serialize) -> Result<()> {
+        let mut line = serde_json::to_vec(measurement)?;
         line.push(b'\n');
-        self.raw.write_all(&line).context("cannot write raw.jsonl")
+        self.raw_file.write_all(&line).context("cannot write raw.jsonl")
     }
 }

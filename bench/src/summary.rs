@@ -3,183 +3,229 @@
 
 use std::fmt::Write as _;
 
-use crate::ingest::Round;
-use crate::load::Scenario;
-use crate::queries::Timing;
-use crate::report::{median, number, ratio};
-use crate::restart::Restart;
-use crate::server::Kind;
-use crate::suites::Measured;
-use crate::suites::cluster::Traffic;
+use crate::ingest::IngestRound;
+use crate::load::LoadScenario;
+use crate::queries::MetricsQueryTiming;
+use crate::report::{format_number, format_ratio, median};
+use crate::restart::RestartStats;
+use crate::server::ServerKind;
+use crate::suites::Measurements;
+use crate::suites::cluster::QueryTraffic;
 
 /// Queries that get their own row in the summary.
-const ALONE: [&str; 3] = ["one series, 30 d", "one metric of all hosts, 6 h", "all metrics of one host, 6 h"];
+const INDIVIDUALLY_REPORTED_QUERIES: [&str; 3] =
+    ["one series, 30 d", "one metric of all hosts, 6 h", "all metrics of one host, 6 h"];
 
 /// The upper limit that Tricord should meet for a figure.
 #[derive(Clone, Copy)]
-enum Target {
+enum UpperLimit {
     /// No limit.
-    Open,
+    Unset,
     /// A limit in the unit of the row.
-    Value(f64),
+    Absolute(f64),
     /// A multiple of VictoriaMetrics' figure.
-    Times(f64),
+    Ratio(f64),
 }
 
-use Target::{Open, Times, Value};
+use UpperLimit::{Absolute, Ratio, Unset};
 
 /// One figure for each server, with the target that Tricord must meet and a stricter goal that it aims for.
-struct Line {
-    what: String,
-    own: Option<f64>,
+struct SummaryRow {
+    name: String,
+    tricord: Option<f64>,
     victoria: Option<f64>,
     prometheus: Option<f64>,
-    must: Target,
-    aim: Target,
+    target: UpperLimit,
+    stretch_goal: UpperLimit,
 }
 
-impl Line {
-    fn new(what: String, (must, aim): (Target, Target), by: impl Fn(Kind) -> Option<f64>) -> Self {
-        let [own, victoria, prometheus] = Kind::ALL.map(by);
-        Self { what, own, victoria, prometheus, must, aim }
+impl SummaryRow {
+    fn new(
+        name: String,
+        (target, stretch_goal): (UpperLimit, UpperLimit),
+        figure_for: impl Fn(ServerKind) -> Option<f64>,
+    ) -> Self {
+        let [tricord, victoria, prometheus] = ServerKind::ALL.map(figure_for);
+        Self { name, tricord, victoria, prometheus, target, stretch_goal }
     }
 
     /// Creates a row for a figure that only exists for Tricord.
-    fn alone(what: String, (must, aim): (Target, Target), own: Option<f64>) -> Self {
-        Self { what, own, victoria: None, prometheus: None, must, aim }
+    fn tricord_only(
+        name: String,
+        (target, stretch_goal): (UpperLimit, UpperLimit),
+        tricord: Option<f64>,
+    ) -> Self {
+        Self { name, tricord, victoria: None, prometheus: None, target, stretch_goal }
     }
 
     /// Formats two cells: the limit, and whether it is met. The second cell is empty if a required figure is
     /// missing.
-    fn cells(&self, target: Target) -> String {
-        let (text, bound) = match target {
-            Open => (String::new(), None),
-            Value(most) => (most.to_string(), Some(most)),
-            Times(times) => (format!("{times} ×"), self.victoria.map(|victoria| victoria * times)),
+    fn format_target(&self, limit: UpperLimit) -> String {
+        let (text, max_value) = match limit {
+            Unset => (String::new(), None),
+            Absolute(max) => (max.to_string(), Some(max)),
+            Ratio(factor) => (format!("{factor} ×"), self.victoria.map(|victoria| victoria * factor)),
         };
-        let met = self.own.zip(bound).map_or("", |(own, bound)| if own <= bound { "yes" } else { "no" });
+        let met = self
+            .tricord
+            .zip(max_value)
+            .map_or("", |(tricord, max_value)| if tricord <= max_value { "yes" } else { "no" });
         format!("{text} | {met}")
     }
 }
 
 /// Returns the median of a figure over the rounds of one scenario, protocol and server.
-fn of_rounds(
-    measured: &Measured,
-    (scenario, wire): (Scenario, &str),
-    server: Kind,
-    figure: impl Fn(&Round) -> Option<f64>,
+fn median_over_rounds(
+    measurements: &Measurements,
+    (scenario, protocol): (LoadScenario, &str),
+    server: ServerKind,
+    figure: impl Fn(&IngestRound) -> Option<f64>,
 ) -> Option<f64> {
-    let is_it =
-        |round: &&Round| (round.scenario, round.wire, round.server) == (scenario.name, wire, server.name());
-    median(measured.rounds.iter().filter(is_it).filter_map(figure))
+    let is_match = |round: &&IngestRound| {
+        (round.scenario, round.wire, round.server) == (scenario.name, protocol, server.name())
+    };
+    median(measurements.rounds.iter().filter(is_match).filter_map(figure))
 }
 
-fn writing(measured: &Measured) -> Vec<Line> {
-    let line = |what: &str, of: (Scenario, &str), targets, figure: fn(&Round) -> Option<f64>| {
-        let what = format!("{what}, {} {}", of.0.name, of.1);
-        Line::new(what, targets, |server| of_rounds(measured, of, server, figure))
+fn ingest_rows(measurements: &Measurements) -> Vec<SummaryRow> {
+    let row = |name: &str, load: (LoadScenario, &str), targets, figure: fn(&IngestRound) -> Option<f64>| {
+        let name = format!("{name}, {} {}", load.0.name, load.1);
+        SummaryRow::new(name, targets, |server| median_over_rounds(measurements, load, server, figure))
     };
-    let cpu = |round: &Round| Some(round.cpu_s_per_million);
-    let ack = |round: &Round| Some(round.ack_p50_ms);
-    let disk = |round: &Round| round.disk_bytes_per_sample;
-    let new = |round: &Round| Some(round.new_series_us);
-    let mut lines = Vec::new();
-    for (scenario, must, aim) in [(Scenario::A, 0.45, 0.3), (Scenario::B, 0.32, 0.25)] {
-        let [v1, otlp] = ["v1", "otlp"].map(|wire| of_rounds(measured, (scenario, wire), Kind::Tricord, cpu));
+    let cpu = |round: &IngestRound| Some(round.cpu_s_per_million);
+    let write_latency = |round: &IngestRound| Some(round.ack_p50_ms);
+    let disk = |round: &IngestRound| round.disk_bytes_per_sample;
+    let new_series = |round: &IngestRound| Some(round.new_series_us);
+    let mut rows = Vec::new();
+    for (scenario, target, stretch_goal) in [(LoadScenario::A, 0.45, 0.3), (LoadScenario::B, 0.32, 0.25)] {
+        let [v1, otlp] = ["v1", "otlp"]
+            .map(|protocol| median_over_rounds(measurements, (scenario, protocol), ServerKind::Tricord, cpu));
         let otlp = otlp.zip(v1).map(|(otlp, v1)| otlp / v1);
-        lines.extend([
-            line("CPU-s per M samples", (scenario, "v1"), (Times(must), Times(aim)), cpu),
-            line("CPU-s per M samples", (scenario, "v2"), (Open, Open), cpu),
-            line("CPU-s per M samples", (scenario, "otlp"), (Open, Open), cpu),
-            Line::alone(format!("CPU of otlp over that of v1, {}", scenario.name), (Value(2.0), Open), otlp),
-            line("bytes per sample on disk", (scenario, "v1"), (Times(0.8), Times(0.65)), disk),
+        rows.extend([
+            row("CPU-s per M samples", (scenario, "v1"), (Ratio(target), Ratio(stretch_goal)), cpu),
+            row("CPU-s per M samples", (scenario, "v2"), (Unset, Unset), cpu),
+            row("CPU-s per M samples", (scenario, "otlp"), (Unset, Unset), cpu),
+            SummaryRow::tricord_only(
+                format!("CPU ratio of otlp to v1, {}", scenario.name),
+                (Absolute(2.0), Unset),
+                otlp,
+            ),
+            row("bytes per sample on disk", (scenario, "v1"), (Ratio(0.8), Ratio(0.65)), disk),
         ]);
     }
-    lines.extend([
-        line("acknowledgement p50, ms", (Scenario::A, "v1"), (Times(1.0), Open), ack),
-        line("CPU of a new series, µs", (Scenario::MILLION, "v1"), (Value(20.0), Value(5.0)), new),
+    rows.extend([
+        row("p50 write latency, ms", (LoadScenario::A, "v1"), (Ratio(1.0), Unset), write_latency),
+        row(
+            "CPU per new series, µs",
+            (LoadScenario::MILLION, "v1"),
+            (Absolute(20.0), Absolute(5.0)),
+            new_series,
+        ),
     ]);
-    lines
+    rows
 }
 
 /// Returns the median latency of a query in milliseconds.
-fn wall(measured: &Measured, (query, kind): (&str, &str), server: Kind) -> Option<f64> {
-    let is_it = |timing: &&Timing| (timing.query, timing.kind, timing.server) == (query, kind, server.name());
-    measured.timings.iter().find(is_it).and_then(|timing| median(timing.wall_ms.iter().copied()))
+fn median_wall_ms(
+    measurements: &Measurements,
+    (query, kind): (&str, &str),
+    server: ServerKind,
+) -> Option<f64> {
+    let is_match = |timing: &&MetricsQueryTiming| {
+        (timing.query, timing.kind, timing.server) == (query, kind, server.name())
+    };
+    measurements.timings.iter().find(is_match).and_then(|timing| median(timing.wall_ms.iter().copied()))
 }
 
 /// Summarizes the queries in two rows: the median and the worst ratio to VictoriaMetrics. The 30-day queries
 /// are excluded.
-fn asking(measured: &Measured, kind: &str, of_median: (Target, Target), of_worst: Target) -> [Line; 2] {
-    let mut names: Vec<&str> = measured.timings.iter().map(|timing| timing.query).collect();
+fn query_rows(
+    measurements: &Measurements,
+    kind: &str,
+    median_targets: (UpperLimit, UpperLimit),
+    worst_target: UpperLimit,
+) -> [SummaryRow; 2] {
+    let mut names: Vec<&str> = measurements.timings.iter().map(|timing| timing.query).collect();
     names.sort_unstable();
     names.dedup();
     names.retain(|name| !name.ends_with("30 d"));
-    let of = |name| {
-        let by = |server| wall(measured, (name, kind), server);
-        Some((by(Kind::Tricord)? / by(Kind::Victoria)?, name))
+    let ratio_for = |name| {
+        let figure_for = |server| median_wall_ms(measurements, (name, kind), server);
+        Some((figure_for(ServerKind::Tricord)? / figure_for(ServerKind::Victoria)?, name))
     };
-    let ratios: Vec<(f64, &str)> = names.into_iter().filter_map(of).collect();
-    let middle = median(ratios.iter().map(|(ratio, _)| *ratio));
+    let ratios: Vec<(f64, &str)> = names.into_iter().filter_map(ratio_for).collect();
+    let median_ratio = median(ratios.iter().map(|(ratio, _)| *ratio));
     let (worst, name) = ratios.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)).unzip();
     let name = name.unwrap_or_default();
     [
-        Line::alone(format!("queries, {kind}: median ratio"), of_median, middle),
-        Line::alone(format!("queries, {kind}: worst ratio ({name})"), (of_worst, Open), worst),
+        SummaryRow::tricord_only(format!("queries, {kind}: median ratio"), median_targets, median_ratio),
+        SummaryRow::tricord_only(
+            format!("queries, {kind}: worst ratio ({name})"),
+            (worst_target, Unset),
+            worst,
+        ),
     ]
 }
 
 /// Returns the rows for memory usage before a kill and for the restart after it.
-fn restarting(measured: &Measured, scenario: Scenario) -> [Line; 5] {
-    let line = |what: &str, targets, figure: fn(&Restart) -> f64| {
-        Line::new(format!("{what}, {}", scenario.name), targets, |server| {
-            let is_it = |of: &&Restart| (of.server, of.scenario) == (server.name(), scenario.name);
-            median(measured.restarts.iter().filter(is_it).map(figure))
+fn restart_rows(measurements: &Measurements, scenario: LoadScenario) -> [SummaryRow; 5] {
+    let row = |name: &str, targets, figure: fn(&RestartStats) -> f64| {
+        SummaryRow::new(format!("{name}, {}", scenario.name), targets, |server| {
+            let is_match = |restart: &&RestartStats| {
+                (restart.server, restart.scenario) == (server.name(), scenario.name)
+            };
+            median(measurements.restarts.iter().filter(is_match).map(figure))
         })
     };
-    let memory = |of: &Restart| of.anonymous_bytes as f64 / of.series as f64;
-    let lost = |of: &Restart| 100.0 * (1.0 - of.answer.found as f64 / of.answer.acknowledged as f64);
+    let memory = |restart: &RestartStats| restart.anonymous_bytes as f64 / restart.series as f64;
+    let lost = |restart: &RestartStats| {
+        100.0 * (1.0 - restart.result.found as f64 / restart.result.acknowledged as f64)
+    };
     [
-        line("anonymous bytes per series", (Times(1.0), Times(0.7)), memory),
-        line("ready after kill -9, s", (Value(1.0), Value(0.3)), |of| of.ready_s),
-        line("first write after kill -9, s", (Open, Open), |of| of.first_write_s),
-        line("first complete answer after kill -9, s", (Open, Open), |of| of.answer.after_s),
-        line("acknowledged samples lost, %", (Value(0.0), Open), lost),
+        row("anonymous bytes per series", (Ratio(1.0), Ratio(0.7)), memory),
+        row("ready after kill -9, s", (Absolute(1.0), Absolute(0.3)), |restart| restart.ready_s),
+        row("first write after kill -9, s", (Unset, Unset), |restart| restart.first_write_s),
+        row("first complete result after kill -9, s", (Unset, Unset), |restart| restart.result.after_s),
+        row("acknowledged samples lost, %", (Absolute(0.0), Unset), lost),
     ]
 }
 
-fn lines(measured: &Measured) -> Vec<Line> {
-    let mut lines = writing(measured);
-    lines.extend(asking(measured, "warm", (Value(0.45), Value(0.3)), Value(0.9)));
-    lines.extend(asking(measured, "cold", (Open, Value(0.5)), Value(1.1)));
-    for query in ALONE {
-        let by = |server| wall(measured, (query, "warm"), server);
-        lines.push(Line::new(format!("{query}, ms"), (Times(1.0), Open), by));
+fn all_rows(measurements: &Measurements) -> Vec<SummaryRow> {
+    let mut rows = ingest_rows(measurements);
+    rows.extend(query_rows(measurements, "warm", (Absolute(0.45), Absolute(0.3)), Absolute(0.9)));
+    rows.extend(query_rows(measurements, "cold", (Unset, Absolute(0.5)), Absolute(1.1)));
+    for query in INDIVIDUALLY_REPORTED_QUERIES {
+        let figure_for = |server| median_wall_ms(measurements, (query, "warm"), server);
+        rows.push(SummaryRow::new(format!("{query}, ms"), (Ratio(1.0), Unset), figure_for));
     }
-    lines.extend(restarting(measured, Scenario::MILLION));
-    lines.extend(restarting(measured, Scenario::WINDOW));
-    let what = "bytes between proxy and data nodes, median % of raw samples".to_owned();
-    let moved = median(measured.traffic.iter().filter_map(Traffic::socket_percent));
-    lines.push(Line::alone(what, (Value(5.0), Open), moved));
-    lines.retain(|line| line.own.is_some());
-    lines
+    rows.extend(restart_rows(measurements, LoadScenario::MILLION));
+    rows.extend(restart_rows(measurements, LoadScenario::WINDOW));
+    let name = "bytes between proxy and data nodes, median % of raw samples".to_owned();
+    let traffic_percent = median(measurements.traffic.iter().filter_map(QueryTraffic::socket_percent));
+    rows.push(SummaryRow::tricord_only(name, (Absolute(5.0), Unset), traffic_percent));
+    rows.retain(|row| row.tricord.is_some());
+    rows
 }
 
 /// Renders the summary. Returns an empty string if none of its figures were measured.
-pub(crate) fn table(measured: &Measured) -> String {
-    let lines = lines(measured);
-    if lines.is_empty() {
+pub(crate) fn render_table(measurements: &Measurements) -> String {
+    let rows = all_rows(measurements);
+    if rows.is_empty() {
         return String::new();
     }
     let mut out = String::from(
-        "| what | Tricord | VictoriaMetrics | Prometheus | × VictoriaMetrics | must be at most | met | aim | met |\n|",
+        "| measurement | Tricord | VictoriaMetrics | Prometheus | × VictoriaMetrics | target | met | \
+         stretch goal | met |\n|",
     );
     let _ = writeln!(out, "{}", "---|".repeat(9));
-    for line in lines {
-        let figures = [line.own, line.victoria, line.prometheus].map(number).join(" | ");
-        let (ratio, must, aim) =
-            (ratio(line.own, line.victoria), line.cells(line.must), line.cells(line.aim));
-        let _ = writeln!(out, "| {} | {figures} | {ratio} | {must} | {aim} |", line.what);
+    for row in rows {
+        let figures = [row.tricord, row.victoria, row.prometheus].map(format_number).join(" | ");
+        let (ratio, target, stretch_goal) = (
+            format_ratio(row.tricord, row.victoria),
+            row.format_target(row.target),
+            row.format_target(row.stretch_goal),
+        );
+        let _ = writeln!(out, "| {} | {figures} | {ratio} | {target} | {stretch_goal} |", row.name);
     }
     out
 }
@@ -188,23 +234,23 @@ pub(crate) fn table(measured: &Measured) -> String {
 mod tests {
     use super::*;
 
-    fn timing(query: &'static str, server: Kind, ms: f64) -> Timing {
+    fn timing(query: &'static str, server: ServerKind, ms: f64) -> MetricsQueryTiming {
         let server = server.name();
-        Timing { query, server, kind: "warm", wall_ms: vec![ms], cpu_ms: None, items: 1 }
+        MetricsQueryTiming { query, server, kind: "warm", wall_ms: vec![ms], cpu_ms: None, items: 1 }
     }
 
     #[test]
-    fn the_worst_ratio_is_told_however_short_the_query() {
+    fn reports_worst_ratio_even_for_fast_query() {
         let timings = [("quick", 1.0, 0.1), ("slow", 6.0, 5.0), ("good", 4.0, 8.0), ("long, 30 d", 9.0, 1.0)];
-        let mut measured = Measured::default();
-        for (query, own, victoria) in timings {
-            measured.timings.push(timing(query, Kind::Tricord, own));
-            measured.timings.push(timing(query, Kind::Victoria, victoria));
+        let mut measurements = Measurements::default();
+        for (query, tricord, victoria) in timings {
+            measurements.timings.push(timing(query, ServerKind::Tricord, tricord));
+            measurements.timings.push(timing(query, ServerKind::Victoria, victoria));
         }
-        let text = table(&measured);
+        let text = render_table(&measurements);
         assert!(text.contains("worst ratio (quick) | 10.0 |"), "{text}");
         assert!(text.contains("| 0.9 | no |"), "{text}");
         assert!(text.contains("median ratio | 1.20 |"), "{text}");
-        assert!(!text.contains("30 d"), "only the one that is told by itself: {text}");
+        assert!(!text.contains("30 d"), "a 30-day query must appear only if it has its own row: {text}");
     }
 }

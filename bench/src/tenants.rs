@@ -6,34 +6,34 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
-use tricord_testkit::{Client, RemoteSeries, Single};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient};
 
-use crate::noisy_tenant::{Flood, Sent};
-use crate::report::{median, number};
+use crate::noisy_tenant::{FloodStats, TenantFlood};
+use crate::report::{format_number, median};
 
 /// Both tenants start with three hours of data, at one sample every 15 seconds.
-const POINTS: i64 = 720;
-const STEP_MS: i64 = 15_000;
-const SERIES: [(&str, usize); 2] = [("modest", 1_000), ("greedy", 4_000)];
+const SAMPLES_PER_SERIES: i64 = 720;
+const SCRAPE_INTERVAL_MS: i64 = 15_000;
+const SERIES_BY_TENANT: [(&str, usize); 2] = [("modest", 1_000), ("greedy", 4_000)];
 /// Measured dashboard refreshes in each phase, with or without the flood. Each refresh is followed by one
 /// write.
-const LOOKS: usize = 200;
+const REFRESHES_PER_PHASE: usize = 200;
 /// Untimed refreshes on each server before a baseline phase. They warm the caches and let the work of the
 /// previous flood finish.
-const UNCOUNTED: usize = 25;
+const WARMUP_REFRESHES: usize = 25;
 /// The flood runs for this long before measurement starts.
-const WARM_UP: Duration = Duration::from_secs(10);
+const FLOOD_WARMUP: Duration = Duration::from_secs(10);
 /// Interval between the well-behaved tenant's dashboard refreshes.
-const EVERY: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The noisy tenant's rate limit, in samples per second.
-const RATE: u64 = 20_000;
+const RATE_LIMIT: u64 = 20_000;
 /// The flood must offer at least this multiple of the rate limit.
-const TIMES_LIMIT: f64 = 10.0;
+const MIN_OVERLOAD_FACTOR: f64 = 10.0;
 /// The flood's rate in samples per second. It is 10% above the minimum, because only requests that complete
 /// within a phase are counted.
-const SENT: f64 = 1.1 * TIMES_LIMIT * RATE as f64;
+const FLOOD_RATE: f64 = 1.1 * MIN_OVERLOAD_FACTOR * RATE_LIMIT as f64;
 
-const DASHBOARD: [&str; 6] = [
+const DASHBOARD_QUERIES: [&str; 6] = [
     "sum(rate(load[5m]))",
     "sum by (zone) (rate(load[5m]))",
     "topk(5, rate(load[5m]))",
@@ -45,7 +45,7 @@ const DASHBOARD: [&str; 6] = [
 /// The well-behaved tenant's latency for one request type, in milliseconds, without (`quiet`) and with the
 /// flood.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Seen {
+pub(crate) struct TenantLatencies {
     what: &'static str,
     /// Number of requests without the flood. The number with the flood is the same.
     requests: usize,
@@ -57,7 +57,7 @@ pub(crate) struct Seen {
 
 /// Request latencies in milliseconds, collected over either all baseline phases or all flood phases.
 #[derive(Default)]
-struct Times {
+struct LatencySamples {
     panels: Vec<f64>,
     writes: Vec<f64>,
 }
@@ -67,142 +67,155 @@ struct Times {
 ///
 /// # Errors
 /// Fails if a server does not start or rejects a request of the well-behaved tenant.
-pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec<Sent>)> {
+pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<TenantLatencies>, Vec<FloodStats>)> {
     // The baseline uses a second server that is never flooded. A server keeps a core free for a while after a
     // flood, which would slow the baseline.
-    let (calm, server) = (filled(tricord).await?, filled(tricord).await?);
-    let (alone, modest) = (calm.client().tenant("modest"), server.client().tenant("modest"));
-    let (mut quiet, mut beside, mut floods) = (Times::default(), Times::default(), Vec::new());
+    let (baseline_server, server) = (start_with_data(tricord).await?, start_with_data(tricord).await?);
+    let (baseline_client, client) =
+        (baseline_server.client().with_tenant("modest"), server.client().with_tenant("modest"));
+    let (mut baseline, mut flooded, mut floods) =
+        (LatencySamples::default(), LatencySamples::default(), Vec::new());
     for _ in 0..rounds {
-        look(&modest, UNCOUNTED, &mut Times::default()).await?;
-        look(&alone, UNCOUNTED, &mut Times::default()).await?;
-        look(&alone, LOOKS, &mut quiet).await?;
-        let mut flood = Flood::begin(server.http(), "greedy", SENT)?;
-        tokio::time::sleep(WARM_UP).await;
-        flood.count_from_now().await?;
-        look(&modest, LOOKS, &mut beside).await?;
-        let sent = flood.end().await?;
-        crate::say(&format!("the greedy one: {sent:?}"));
-        floods.push(sent);
+        refresh_dashboard(&client, WARMUP_REFRESHES, &mut LatencySamples::default()).await?;
+        refresh_dashboard(&baseline_client, WARMUP_REFRESHES, &mut LatencySamples::default()).await?;
+        refresh_dashboard(&baseline_client, REFRESHES_PER_PHASE, &mut baseline).await?;
+        let mut flood = TenantFlood::start(server.http(), "greedy", FLOOD_RATE)?;
+        tokio::time::sleep(FLOOD_WARMUP).await;
+        flood.reset_counts().await?;
+        refresh_dashboard(&client, REFRESHES_PER_PHASE, &mut flooded).await?;
+        let stats = flood.stop().await?;
+        crate::print_progress(&format!("noisy tenant: {stats:?}"));
+        floods.push(stats);
     }
-    let seen = |what, quiet: &[f64], beside: &[f64]| Seen {
+    let summarize = |what, baseline: &[f64], flooded: &[f64]| TenantLatencies {
         what,
-        requests: quiet.len(),
-        quiet_p50: part(quiet, 0.5),
-        quiet_p99: part(quiet, 0.99),
-        flood_p50: part(beside, 0.5),
-        flood_p99: part(beside, 0.99),
+        requests: baseline.len(),
+        quiet_p50: percentile(baseline, 0.5),
+        quiet_p99: percentile(baseline, 0.99),
+        flood_p50: percentile(flooded, 0.5),
+        flood_p99: percentile(flooded, 0.99),
     };
-    let panels = seen("six panels", &quiet.panels, &beside.panels);
-    Ok((vec![panels, seen("a write of 500 samples", &quiet.writes, &beside.writes)], floods))
+    let panels = summarize("six panels", &baseline.panels, &flooded.panels);
+    Ok((vec![panels, summarize("write of 500 samples", &baseline.writes, &flooded.writes)], floods))
 }
 
 /// Starts a server with the data of both tenants and the noisy tenant's rate limit.
-async fn filled(tricord: &Path) -> Result<Single> {
+async fn start_with_data(tricord: &Path) -> Result<SingleProcess> {
     let flags = ["--own-telemetry=false", "--retention=0"];
-    let mut server = Single::builder(tricord).flags(flags).start().await?;
+    let mut server = SingleProcess::builder(tricord).flags(flags).start().await?;
     let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as i64;
-    for (tenant, series) in SERIES {
-        let client = server.client().tenant(tenant);
+    for (tenant, series) in SERIES_BY_TENANT {
+        let client = server.client().with_tenant(tenant);
         for from in (0..series).step_by(100) {
-            fill(&client, from..from + 100, now_ms).await?;
+            write_history(&client, from..from + 100, now_ms).await?;
         }
     }
     server.client().post("/api/v1/admin/flush", &[], vec![]).await?.success()?;
     server.terminate().await?;
     server
-        .restart_with(&[&format!("--ingester-limits-tenants={{greedy: {{rate: {RATE}, burst: {RATE}}}}}")])
+        .restart_with(&[&format!(
+            "--ingester-limits-tenants={{greedy: {{rate: {RATE_LIMIT}, burst: {RATE_LIMIT}}}}}"
+        )])
         .await?;
     Ok(server)
 }
 
 /// Returns the lowest offered rate of any flood, as a multiple of the rate limit.
-fn least_offered(floods: &[Sent]) -> f64 {
-    floods.iter().map(Sent::offered_per_s).fold(f64::INFINITY, f64::min) / RATE as f64
+fn min_overload_factor(floods: &[FloodStats]) -> f64 {
+    floods.iter().map(FloodStats::offered_per_s).fold(f64::INFINITY, f64::min) / RATE_LIMIT as f64
 }
 
 /// Checks that the flood overloaded the noisy tenant's rate limit in every round.
 ///
 /// # Errors
 /// Fails if a flood's rate was too low or none of its writes were rejected.
-pub(crate) fn check(floods: &[Sent]) -> Result<()> {
-    let least = least_offered(floods);
+pub(crate) fn check_floods(floods: &[FloodStats]) -> Result<()> {
+    let factor = min_overload_factor(floods);
     ensure!(
-        least >= TIMES_LIMIT,
-        "the flood offered {least:.1} times its limit, not {TIMES_LIMIT}: run it on a quiet machine"
+        factor >= MIN_OVERLOAD_FACTOR,
+        "the flood reached only {factor:.1} times the rate limit instead of {MIN_OVERLOAD_FACTOR}; \
+         rerun on an idle machine"
     );
-    ensure!(floods.iter().all(|sent| sent.refused > 0), "the greedy one was never refused");
+    ensure!(floods.iter().all(|stats| stats.rejected_writes > 0), "a flood had no rejected writes");
     Ok(())
 }
 
-async fn fill(client: &Client, series: std::ops::Range<usize>, now_ms: i64) -> Result<()> {
+async fn write_history(client: &TestClient, series: std::ops::Range<usize>, now_ms: i64) -> Result<()> {
     let series = series.map(|n| {
         let (name, zone) = (n.to_string(), (n % 10).to_string());
         let series = RemoteSeries::new("load", &[("n", &name), ("zone", &zone)]);
-        (0..POINTS).fold(series, |series, at| series.at(now_ms - (POINTS - at) * STEP_MS, (at * 3) as f64))
+        (0..SAMPLES_PER_SERIES).fold(series, |series, index| {
+            series.with_sample(now_ms - (SAMPLES_PER_SERIES - index) * SCRAPE_INTERVAL_MS, (index * 3) as f64)
+        })
     });
     let body: Vec<RemoteSeries> = series.collect();
     loop {
         match client.remote_write(&body).await {
-            Err(error) if error.to_string().contains("503") => tokio::time::sleep(EVERY).await,
-            written => return written,
+            Err(error) if error.to_string().contains("503") => tokio::time::sleep(REFRESH_INTERVAL).await,
+            result => return result,
         }
     }
 }
 
 /// Refreshes the dashboard and sends one write, `refreshes` times, and records the latencies.
-async fn look(client: &Client, looks: usize, Times { panels, writes }: &mut Times) -> Result<()> {
+async fn refresh_dashboard(
+    client: &TestClient,
+    refreshes: usize,
+    LatencySamples { panels, writes }: &mut LatencySamples,
+) -> Result<()> {
     let body: String = (0..500).map(|n| format!("seen{{n=\"{n}\"}} 1\n")).collect();
-    for _ in 0..looks {
-        let asked = Instant::now();
+    for _ in 0..refreshes {
+        let refresh_started = Instant::now();
         let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
         let (start, end) = ((now_s - 3_600).to_string(), now_s.to_string());
         let panel = async |query: &str| {
             let range = [("query", query), ("start", &start), ("end", &end), ("step", "15")];
             client.post_form("/api/v1/query_range", &range).await?.success().map(drop)
         };
-        futures::future::try_join_all(DASHBOARD.iter().map(|query| panel(query))).await?;
-        panels.push(asked.elapsed().as_secs_f64() * 1e3);
-        let wrote = Instant::now();
+        futures::future::try_join_all(DASHBOARD_QUERIES.iter().map(|query| panel(query))).await?;
+        panels.push(refresh_started.elapsed().as_secs_f64() * 1e3);
+        let write_started = Instant::now();
         client.import(&body).await?;
-        writes.push(wrote.elapsed().as_secs_f64() * 1e3);
-        tokio::time::sleep(EVERY.saturating_sub(asked.elapsed())).await;
+        writes.push(write_started.elapsed().as_secs_f64() * 1e3);
+        tokio::time::sleep(REFRESH_INTERVAL.saturating_sub(refresh_started.elapsed())).await;
     }
     Ok(())
 }
 
-fn part(times: &[f64], part: f64) -> f64 {
-    let mut times = times.to_vec();
-    times.sort_by(f64::total_cmp);
-    times
-        .get(((times.len() as f64 * part) as usize).min(times.len().saturating_sub(1)))
+fn percentile(latencies: &[f64], quantile: f64) -> f64 {
+    let mut latencies = latencies.to_vec();
+    latencies.sort_by(f64::total_cmp);
+    latencies
+        .get(((latencies.len() as f64 * quantile) as usize).min(latencies.len().saturating_sub(1)))
         .copied()
         .unwrap_or(f64::NAN)
 }
 
 /// Renders the results as a Markdown table, followed by the flood's rates.
-pub(crate) fn table(seen: &[Seen], floods: &[Sent]) -> String {
-    let row = |of: &Seen| {
+pub(crate) fn render_table(latencies: &[TenantLatencies], floods: &[FloodStats]) -> String {
+    let row = |stats: &TenantLatencies| {
         format!(
             "| {} | {} | {:.1}, {:.1} | {:.1}, {:.1} | {:.2} × |",
-            of.what,
-            of.requests,
-            of.quiet_p50,
-            of.quiet_p99,
-            of.flood_p50,
-            of.flood_p99,
-            of.flood_p99 / of.quiet_p99
+            stats.what,
+            stats.requests,
+            stats.quiet_p50,
+            stats.quiet_p99,
+            stats.flood_p50,
+            stats.flood_p99,
+            stats.flood_p99 / stats.quiet_p99
         )
     };
-    let rows: Vec<String> = seen.iter().map(row).collect();
-    let times_limit =
-        |rate: fn(&Sent) -> f64| number(median(floods.iter().map(|sent| rate(sent) / RATE as f64)));
+    let rows: Vec<String> = latencies.iter().map(row).collect();
+    let median_factor = |rate: fn(&FloodStats) -> f64| {
+        format_number(median(floods.iter().map(|stats| rate(stats) / RATE_LIMIT as f64)))
+    };
     format!(
-        "| ms, p50 and p99 | requests of each | alone | beside a flood | p99 |\n|---|---|---|---|---|\n{}\n\n\
-         The greedy tenant offered {} × its limit ({:.1} × in its weakest round), and {} × was taken.",
+        "| p50 and p99, ms | requests per case | without flood | with flood | ratio of p99 \
+         |\n|---|---|---|---|---|\n{}\n\nThe noisy tenant offered {} × its rate limit ({:.1} × in its \
+         slowest round), and {} × was accepted.",
         rows.join("\n"),
-        times_limit(Sent::offered_per_s),
-        least_offered(floods),
-        times_limit(Sent::taken_per_s)
+        median_factor(FloodStats::offered_per_s),
+        min_overload_factor(floods),
+        median_factor(FloodStats::accepted_per_s)
     )
 }

@@ -3,32 +3,32 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::{proc, say};
+use crate::{print_progress, proc};
 
 /// The machine is idle if it uses fewer cores than this, averaged over `IDLE_PERIOD`.
-const QUIET: f64 = 0.08;
-const QUIET_FOR: Duration = Duration::from_secs(3);
-const WAIT_FOR_QUIET: Duration = Duration::from_secs(60);
+const MAX_IDLE_CORES: f64 = 0.08;
+const IDLE_PERIOD: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-static IS_SKIPPED: AtomicBool = AtomicBool::new(false);
+static IS_DISABLED: AtomicBool = AtomicBool::new(false);
 
 /// Makes [`wait_for_idle_machine`] return immediately for the rest of the run.
-pub(crate) fn never_wait() {
-    IS_SKIPPED.store(true, Ordering::Relaxed);
+pub(crate) fn disable() {
+    IS_DISABLED.store(true, Ordering::Relaxed);
 }
 
 /// Waits until the machine is idle. After `IDLE_TIMEOUT`, prints a warning and returns anyway.
-pub(crate) async fn wait_for_quiet() {
-    if IS_SKIPPED.load(Ordering::Relaxed) {
+pub(crate) async fn wait_for_idle_machine() {
+    if IS_DISABLED.load(Ordering::Relaxed) {
         return;
     }
-    let deadline = Instant::now() + WAIT_FOR_QUIET;
+    let deadline = Instant::now() + IDLE_TIMEOUT;
     while Instant::now() < deadline {
-        let before = proc::machine_s();
-        tokio::time::sleep(QUIET_FOR).await;
-        if (proc::machine_s() - before) / QUIET_FOR.as_secs_f64() < QUIET {
+        let cpu_before = proc::machine_cpu_s();
+        tokio::time::sleep(IDLE_PERIOD).await;
+        if (proc::machine_cpu_s() - cpu_before) / IDLE_PERIOD.as_secs_f64() < MAX_IDLE_CORES {
             return;
         }
     }
-    say("the machine is not quiet: figures will vary");
+    print_progress("the machine is not idle; results will vary");
 }

@@ -152,7 +152,7 @@ class Story:
         try:
             self.command("tricord-proxy", "status")
         except RuntimeError as error:
-            if "a certificate for proxy does not allow" in str(error):
+            if "a certificate for role proxy is not authorized to call" in str(error):
                 return
             raise
         raise RuntimeError("commands work with the certificate of a proxy")

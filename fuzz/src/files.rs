@@ -4,23 +4,31 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use tricord::config::{
-    self, AccessFile, Content, LogRulesFile, RulesFile, Sources, TraceRulesFile, WebConfigFile,
+    self, AccessFile, FileContent, LogRulesFile, SettingsSources, TraceRulesFile, WatchedFile, WebConfigFile,
 };
-use tricord_backup::read_under_checksum;
+use tricord_backup::decode_manifest_body;
 
-use crate::target::{Target, scratch, texts};
+use crate::target::{FuzzTarget, scratch_dir, text_seeds};
 
-pub(crate) const TARGETS: &[Target] = &[
-    Target::new("settings", || texts(&[SETTINGS]), settings).with_cost(3),
-    Target::new("web-config", || texts(&[WEB, WEB_WITHOUT_TLS]), |input| rules(input, WebConfigFile::load)),
-    Target::new("access", || texts(&[ACCESS]), |input| rules(input, AccessFile::load)),
-    Target::new("log-rules", || texts(&[LOG_RULES]), |input| rules(input, LogRulesFile::load)),
-    Target::new("trace-rules", || texts(&[TRACE_RULES]), |input| rules(input, TraceRulesFile::load)),
-    Target::new(
+pub(crate) const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget::new("settings", || text_seeds(&[SETTINGS]), fuzz_settings).with_cost(3),
+    FuzzTarget::new(
+        "web-config",
+        || text_seeds(&[WEB_CONFIG, WEB_CONFIG_WITHOUT_TLS]),
+        |input| fuzz_file(input, WebConfigFile::load),
+    ),
+    FuzzTarget::new("access", || text_seeds(&[ACCESS]), |input| fuzz_file(input, AccessFile::load)),
+    FuzzTarget::new("log-rules", || text_seeds(&[LOG_RULES]), |input| fuzz_file(input, LogRulesFile::load)),
+    FuzzTarget::new(
+        "trace-rules",
+        || text_seeds(&[TRACE_RULES]),
+        |input| fuzz_file(input, TraceRulesFile::load),
+    ),
+    FuzzTarget::new(
         "backup-manifest",
-        || texts(&[MANIFEST]),
+        || text_seeds(&[MANIFEST]),
         |input| {
-            let _ = read_under_checksum(input);
+            let _ = decode_manifest_body(input);
         },
     ),
 ];
@@ -40,7 +48,7 @@ querier:
   snapshot_bytes_per_s: 64MiB
 ";
 
-const WEB: &str = "\
+const WEB_CONFIG: &str = "\
 tls_server_config:
   cert: &text a
   key: *text
@@ -50,7 +58,7 @@ tls_server_config:
   cipher_suites: [TLS_AES_128_GCM_SHA256]
 ";
 
-const WEB_WITHOUT_TLS: &str = "\
+const WEB_CONFIG_WITHOUT_TLS: &str = "\
 http_server_config:
   http2: true
   headers: {Strict-Transport-Security: max-age=1, X-Frame-Options: deny}
@@ -89,22 +97,26 @@ const MANIFEST: &str = r#"{"created":"2023-11-14T22:13:20Z","build":"0.1.0","clu
 "missing":[1],"copies":[{"shard":0,"seq":7,"epoch":1,"node":1,"store_format":4,"window_ms":1800000,"retention_classes":["long"],
 "files":[{"name":"shard-0-0.part","bytes":5,"xxh3_128":"00000000000000000000000000000000"}]}]}"#;
 
-fn settings(input: &[u8]) {
-    let path = scratch().join("settings.yaml");
+fn fuzz_settings(input: &[u8]) {
+    let path = scratch_dir().join("settings.yaml");
     fs::write(&path, input).unwrap();
-    let read = config::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
-    if let Ok(settings) = read {
+    let loaded =
+        config::load(&SettingsSources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
+    if let Ok(settings) = loaded {
         // The printed settings must load as a settings file.
         let printed = settings.to_yaml().unwrap();
         fs::write(&path, &printed).unwrap();
-        let again =
-            config::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
-        assert_eq!(again.expect("what is printed can be read").to_yaml().unwrap(), printed);
+        let reloaded = config::load(&SettingsSources {
+            file: Some(&path),
+            environment: &|_| None,
+            flags: BTreeMap::new(),
+        });
+        assert_eq!(reloaded.expect("cannot load the printed settings").to_yaml().unwrap(), printed);
     }
 }
 
-fn rules<C: Content>(input: &[u8], load: fn(&std::path::Path) -> anyhow::Result<RulesFile<C>>) {
-    let path = scratch().join("rules.yaml");
+fn fuzz_file<C: FileContent>(input: &[u8], load: fn(&std::path::Path) -> anyhow::Result<WatchedFile<C>>) {
+    let path = scratch_dir().join("rules.yaml");
     fs::write(&path, input).unwrap();
     let _ = load(&path);
 }

@@ -1,69 +1,85 @@
 //! Targets for the ingest protocols of metrics, traces and logs.
 
 use bytes::Bytes;
-use tricord_ingester::decode::logs::{Recorder, Records, bulk, journald, otlp as otlp_logs, push, syslog};
-use tricord_ingester::decode::otlp::{Signal, decode_traces, to_protobuf, with_valid_text};
-use tricord_ingester::decode::{Allowance, Decoded, remote_write, remote_write_v2, text, zipkin};
-use tricord_ingester::translate::{Translation, translate};
+use tricord_ingester::decode::logs::{
+    RecordCollector, RecordSink, bulk, journald, otlp as otlp_logs, push, syslog,
+};
+use tricord_ingester::decode::otlp::{OtlpSignal, decode_traces, repair_protobuf_utf8, to_protobuf};
+use tricord_ingester::decode::{DecodeBudget, DecodedRequest, remote_write, remote_write_v2, text, zipkin};
+use tricord_ingester::translate::{TranslationConfig, translate};
 use tricord_ingester::{Error, split_messages};
-use tricord_model::{Batch, FloatHistogram, Labels, LogRow, LogsChunk, LogsWriter, Points, Sample, Value};
+use tricord_model::{
+    Batch, FloatHistogram, Labels, LogRow, LogsChunk, LogsWriter, Sample, SampleValue, SeriesPoints,
+};
 use tricord_testkit::{RemoteSeries, prompb, remote_write_v2_body};
 
-use crate::target::{Target, as_text, recorded, texts};
+use crate::target::{FuzzTarget, fixture_seeds, text_seeds, with_text};
 
-pub(crate) const TARGETS: &[Target] = &[
-    Target::new("otlp-metrics", || in_protobuf(Signal::Metrics), metrics),
-    Target::new("otlp-metrics-json", || in_json(Signal::Metrics), |input| json(Signal::Metrics, input)),
-    Target::new("otlp-traces", || in_protobuf(Signal::Traces), traces),
-    Target::new("otlp-traces-json", || in_json(Signal::Traces), |input| json(Signal::Traces, input)),
-    Target::new("otlp-logs", || in_protobuf(Signal::Logs), logs),
-    Target::new("otlp-logs-json", || in_json(Signal::Logs), |input| json(Signal::Logs, input)),
-    Target::new("remote-write", remote_write_seeds, |input| {
-        series(|allowance, sink| remote_write::decode(input, allowance, sink));
+pub(crate) const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget::new("otlp-metrics", || protobuf_seeds(OtlpSignal::Metrics), fuzz_otlp_metrics),
+    FuzzTarget::new(
+        "otlp-metrics-json",
+        || json_seeds(OtlpSignal::Metrics),
+        |input| fuzz_otlp_json(OtlpSignal::Metrics, input),
+    ),
+    FuzzTarget::new("otlp-traces", || protobuf_seeds(OtlpSignal::Traces), fuzz_otlp_traces),
+    FuzzTarget::new(
+        "otlp-traces-json",
+        || json_seeds(OtlpSignal::Traces),
+        |input| fuzz_otlp_json(OtlpSignal::Traces, input),
+    ),
+    FuzzTarget::new("otlp-logs", || protobuf_seeds(OtlpSignal::Logs), fuzz_otlp_logs),
+    FuzzTarget::new(
+        "otlp-logs-json",
+        || json_seeds(OtlpSignal::Logs),
+        |input| fuzz_otlp_json(OtlpSignal::Logs, input),
+    ),
+    FuzzTarget::new("remote-write", remote_write_seeds, |input| {
+        check_series(|budget, sink| remote_write::decode(input, budget, sink));
     }),
-    Target::new("remote-write-2", remote_write_v2_seeds, |input| {
-        series(|allowance, sink| remote_write_v2::decode(input, allowance, sink));
+    FuzzTarget::new("remote-write-2", remote_write_v2_seeds, |input| {
+        check_series(|budget, sink| remote_write_v2::decode(input, budget, sink));
     }),
-    Target::new("prometheus-text", || texts(&[EXPOSITION, OPENMETRICS]), exposition),
-    Target::new(
+    FuzzTarget::new("prometheus-text", || text_seeds(&[EXPOSITION, OPENMETRICS]), fuzz_exposition),
+    FuzzTarget::new(
         "loki-push",
         || vec![push_request()],
         |input| {
-            records(|out| push::decode_protobuf(input, out).map(drop));
+            check_records(|out| push::decode_protobuf(input, out).map(drop));
         },
     ),
-    Target::new(
+    FuzzTarget::new(
         "loki-push-json",
-        || texts(&[PUSH]),
+        || text_seeds(&[PUSH]),
         |input| {
-            as_text(input, |text| records(|out| push::decode_json(text, out).map(drop)));
+            with_text(input, |text| check_records(|out| push::decode_json(text, out).map(drop)));
         },
     ),
-    Target::new(
+    FuzzTarget::new(
         "elasticsearch-bulk",
-        || texts(&[BULK]),
+        || text_seeds(&[BULK]),
         |input| {
-            let (names, mut items) = (bulk::Names::default(), bulk::Items::default());
-            as_text(input, |text| records(|out| bulk::decode(text, &names, out, &mut items)));
-            let answer = items.answer(None);
-            assert!(serde_json::from_str::<serde_json::Value>(&answer).is_ok(), "{answer}");
+            let (names, mut items) = (bulk::FieldMapping::default(), bulk::ItemResults::default());
+            with_text(input, |text| check_records(|out| bulk::decode(text, &names, out, &mut items)));
+            let response = items.to_response_body(None);
+            assert!(serde_json::from_str::<serde_json::Value>(&response).is_ok(), "{response}");
         },
     ),
-    Target::new("journald", || vec![journal()], export),
-    Target::new("syslog", || texts(&SYSLOG), messages),
-    Target::new(
+    FuzzTarget::new("journald", || vec![journald_upload()], fuzz_journald),
+    FuzzTarget::new("syslog", || text_seeds(&SYSLOG), fuzz_syslog),
+    FuzzTarget::new(
         "zipkin",
         || vec![zipkin_spans()],
         |input| {
-            decoded(zipkin::decode_protobuf(input, NOW_NS.unsigned_abs(), &mut allowance()));
+            check_batch(zipkin::decode_protobuf(input, NOW_NS.unsigned_abs(), &mut decode_budget()));
         },
     ),
-    Target::new(
+    FuzzTarget::new(
         "zipkin-json",
-        || texts(&[ZIPKIN]),
+        || text_seeds(&[ZIPKIN]),
         |input| {
-            as_text(input, |text| {
-                decoded(zipkin::decode_json(text, NOW_NS.unsigned_abs(), &mut allowance()))
+            with_text(input, |text| {
+                check_batch(zipkin::decode_json(text, NOW_NS.unsigned_abs(), &mut decode_budget()))
             });
         },
     ),
@@ -128,25 +144,25 @@ const SYSLOG: [&str; 4] = [
     "no priority\n\r\n<999>high <",
 ];
 
-fn example(signal: Signal) -> &'static str {
+fn otlp_example(signal: OtlpSignal) -> &'static str {
     match signal {
-        Signal::Metrics => METRICS,
-        Signal::Traces => TRACES,
-        Signal::Logs => LOGS,
+        OtlpSignal::Metrics => METRICS,
+        OtlpSignal::Traces => TRACES,
+        OtlpSignal::Logs => LOGS,
     }
 }
 
-fn in_json(signal: Signal) -> Vec<Vec<u8>> {
+fn json_seeds(signal: OtlpSignal) -> Vec<Vec<u8>> {
     let file = match signal {
-        Signal::Metrics => "otlp-examples/metrics.json",
-        Signal::Traces => "otlp-examples/trace.json",
-        Signal::Logs => "otlp-examples/logs.json",
+        OtlpSignal::Metrics => "otlp-examples/metrics.json",
+        OtlpSignal::Traces => "otlp-examples/trace.json",
+        OtlpSignal::Logs => "otlp-examples/logs.json",
     };
-    [texts(&[example(signal)]), recorded(&[file])].concat()
+    [text_seeds(&[otlp_example(signal)]), fixture_seeds(&[file])].concat()
 }
 
-fn in_protobuf(signal: Signal) -> Vec<Vec<u8>> {
-    in_json(signal).iter().map(|json| to_protobuf(signal, json).unwrap()).collect()
+fn protobuf_seeds(signal: OtlpSignal) -> Vec<Vec<u8>> {
+    json_seeds(signal).iter().map(|json| to_protobuf(signal, json).unwrap()).collect()
 }
 
 fn labels() -> [(&'static str, &'static str); 2] {
@@ -170,7 +186,7 @@ fn histogram() -> prompb::Histogram {
     }
 }
 
-fn unsnapped(body: &[u8]) -> Vec<u8> {
+fn decompress_snappy(body: &[u8]) -> Vec<u8> {
     snap::raw::Decoder::new().decompress_vec(body).unwrap()
 }
 
@@ -187,153 +203,179 @@ fn remote_write_seeds() -> Vec<Vec<u8>> {
         exemplars: vec![exemplar],
         histograms: vec![histogram()],
     };
-    let floats =
-        RemoteSeries::new("up", &labels()).at(1_700_000_000_000, 1.0).at(1_700_000_015_000, f64::NAN);
+    let floats = RemoteSeries::new("up", &labels())
+        .with_sample(1_700_000_000_000, 1.0)
+        .with_sample(1_700_000_015_000, f64::NAN);
     let plain = tricord_testkit::remote_write_body(&[floats]).unwrap();
-    vec![unsnapped(&prompb::WriteRequest { timeseries: vec![series] }.body().unwrap()), unsnapped(&plain)]
+    vec![
+        decompress_snappy(&prompb::WriteRequest { timeseries: vec![series] }.body().unwrap()),
+        decompress_snappy(&plain),
+    ]
 }
 
 fn remote_write_v2_seeds() -> Vec<Vec<u8>> {
-    let named = |name| Labels::from_pairs([("__name__", name)].into_iter().chain(labels()));
-    let floats: Points = [Sample::float(1_700_000_000_000, 1.0)].into_iter().collect();
-    let value = Value::Histogram(std::sync::Arc::new(FloatHistogram {
+    let labels_for = |name| Labels::from_pairs([("__name__", name)].into_iter().chain(labels()));
+    let floats: SeriesPoints = [Sample::float(1_700_000_000_000, 1.0)].into_iter().collect();
+    let value = SampleValue::Histogram(std::sync::Arc::new(FloatHistogram {
         count: 4.0,
         sum: 2.0,
         zero_count: 4.0,
         ..FloatHistogram::default()
     }));
-    let histograms: Points =
+    let histograms: SeriesPoints =
         [Sample { value, ..Sample::float(1_700_000_000_000, 0.0) }].into_iter().collect();
-    vec![unsnapped(&remote_write_v2_body(&[(named("up"), floats), (named("took"), histograms)]).unwrap())]
+    vec![decompress_snappy(
+        &remote_write_v2_body(&[(labels_for("up"), floats), (labels_for("took"), histograms)]).unwrap(),
+    )]
 }
 
 /// Encodes a length-delimited protobuf field. `content` must be shorter than 128 bytes.
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
+fn bytes_field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, content.len() as u8], content].concat()
 }
 
 /// Encodes a varint protobuf field. `value` must be less than 128.
-fn small(number: u8, value: u8) -> Vec<u8> {
+fn varint_field(number: u8, value: u8) -> Vec<u8> {
     vec![number << 3, value]
 }
 
 fn push_request() -> Vec<u8> {
     // 1700000000 seconds.
-    let time = [&[1 << 3][..], &[0x80, 0xe2, 0xcf, 0xaa, 0x06], &small(2, 7)].concat();
-    let metadata = [field(1, b"user"), field(2, b"7")].concat();
-    let entry = [field(1, &time), field(2, b"level=warn paid"), field(3, &metadata)].concat();
-    field(1, &[field(1, br#"{app="shop", env="a\"b"}"#), field(2, &entry), field(2, &entry)].concat())
+    let time = [&[1 << 3][..], &[0x80, 0xe2, 0xcf, 0xaa, 0x06], &varint_field(2, 7)].concat();
+    let metadata = [bytes_field(1, b"user"), bytes_field(2, b"7")].concat();
+    let entry =
+        [bytes_field(1, &time), bytes_field(2, b"level=warn paid"), bytes_field(3, &metadata)].concat();
+    bytes_field(
+        1,
+        &[bytes_field(1, br#"{app="shop", env="a\"b"}"#), bytes_field(2, &entry), bytes_field(2, &entry)]
+            .concat(),
+    )
 }
 
 fn zipkin_spans() -> Vec<u8> {
-    let endpoint = [field(1, b"shop"), field(2, &[10, 0, 0, 1]), small(4, 80)].concat();
+    let endpoint = [bytes_field(1, b"shop"), bytes_field(2, &[10, 0, 0, 1]), varint_field(4, 80)].concat();
     let time = [&[6 << 3 | 1][..], &1_700_000_000_000_000_u64.to_le_bytes()].concat();
-    let tag = [field(1, b"error"), field(2, b"true")].concat();
-    let span =
-        [field(1, &[7; 16]), field(3, &[9; 8]), small(4, 2), field(5, b"pay"), time, small(7, 99)].concat();
-    field(1, &[span, field(8, &endpoint), field(11, &tag)].concat())
+    let tag = [bytes_field(1, b"error"), bytes_field(2, b"true")].concat();
+    let span = [
+        bytes_field(1, &[7; 16]),
+        bytes_field(3, &[9; 8]),
+        varint_field(4, 2),
+        bytes_field(5, b"pay"),
+        time,
+        varint_field(7, 99),
+    ]
+    .concat();
+    bytes_field(1, &[span, bytes_field(8, &endpoint), bytes_field(11, &tag)].concat())
 }
 
-fn journal() -> Vec<u8> {
+fn journald_upload() -> Vec<u8> {
     let text = b"__REALTIME_TIMESTAMP=1700000000000000\n_HOSTNAME=web\n_SYSTEMD_UNIT=shop.service\nPRIORITY=3\nMESSAGE=paid\n\n";
     let binary = [b"MESSAGE\n", &5_u64.to_le_bytes()[..], b"a\nb\xff!\nSYSLOG_IDENTIFIER=x\n\n"].concat();
     [&text[..], &binary].concat()
 }
 
-fn allowance() -> Allowance {
-    Allowance::new(64 << 20)
+fn decode_budget() -> DecodeBudget {
+    DecodeBudget::new(64 << 20)
 }
 
 /// Checks that a data node can decode every accepted batch.
-fn decoded(decoded: Result<Decoded, Error>) {
-    let Ok(Decoded { batch, .. }) = decoded else { return };
-    let sent = batch.encode();
-    let read = Batch::decode(&sent).expect("a data node reads what is taken");
-    assert!(read.encode() == sent, "a data node reads something else: {batch:?}");
+fn check_batch(result: Result<DecodedRequest, Error>) {
+    let Ok(DecodedRequest { batch, .. }) = result else { return };
+    let encoded = batch.encode();
+    let decoded = Batch::decode(&encoded).expect("a data node cannot decode an accepted batch");
+    assert!(decoded.encode() == encoded, "the batch changed in an encoding round trip: {batch:?}");
 }
 
-fn series(read: impl FnOnce(&mut Allowance, &mut Decoded) -> Result<(), Error>) {
-    let mut sink = Decoded::default();
-    decoded(read(&mut allowance(), &mut sink).map(|()| sink));
+fn check_series(decode: impl FnOnce(&mut DecodeBudget, &mut DecodedRequest) -> Result<(), Error>) {
+    let mut sink = DecodedRequest::default();
+    check_batch(decode(&mut decode_budget(), &mut sink).map(|()| sink));
 }
 
 /// Collects log records in the encoding that is sent to data nodes.
 #[derive(Default)]
-struct Chunk(LogsWriter);
+struct ChunkSink(LogsWriter);
 
-impl Records for Chunk {
-    fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+impl RecordSink for ChunkSink {
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         self.0.push(stream, row);
         true
     }
 }
 
-fn records(read: impl FnOnce(&mut Recorder<'_>) -> Result<(), Error>) {
-    let mut chunk = Chunk::default();
-    let _ = read(&mut Recorder::new(&mut chunk, &mut allowance(), NOW_NS));
+fn check_records(decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<(), Error>) {
+    let mut chunk = ChunkSink::default();
+    let _ = decode(&mut RecordCollector::new(&mut chunk, &mut decode_budget(), NOW_NS));
     let rows = chunk.0.rows();
     if rows > 0 {
-        let sent = LogsChunk::read(Bytes::from(chunk.0.finish())).expect("a data node reads what is taken");
-        assert_eq!(sent.open().expect("and its texts").len(), rows);
+        let decoded = LogsChunk::read(Bytes::from(chunk.0.finish()))
+            .expect("a data node cannot decode an accepted log chunk");
+        assert_eq!(
+            decoded.decompress().expect("cannot decode the lines of an accepted log chunk").len(),
+            rows
+        );
     }
 }
 
-fn metrics(input: &[u8]) {
+fn fuzz_otlp_metrics(input: &[u8]) {
     for translation in [
-        Translation::default(),
-        Translation { promote_all_resource_attributes: true, ..Translation::default() },
+        TranslationConfig::default(),
+        TranslationConfig { promote_all_resource_attributes: true, ..TranslationConfig::default() },
     ] {
-        series(|allowance, sink| translate(input, &translation, allowance, &mut |_| Ok(()), sink));
+        check_series(|budget, sink| translate(input, &translation, budget, &mut |_| Ok(()), sink));
     }
-    let _ = with_valid_text(Signal::Metrics, input);
+    let _ = repair_protobuf_utf8(OtlpSignal::Metrics, input);
 }
 
-fn traces(input: &[u8]) {
-    decoded(decode_traces(&Bytes::copy_from_slice(input), &mut allowance()));
-    if let Some(repaired) = with_valid_text(Signal::Traces, input) {
-        decoded(decode_traces(&Bytes::from(repaired), &mut allowance()));
+fn fuzz_otlp_traces(input: &[u8]) {
+    check_batch(decode_traces(&Bytes::copy_from_slice(input), &mut decode_budget()));
+    if let Some(repaired) = repair_protobuf_utf8(OtlpSignal::Traces, input) {
+        check_batch(decode_traces(&Bytes::from(repaired), &mut decode_budget()));
     }
 }
 
-fn logs(input: &[u8]) {
-    records(|out| otlp_logs::decode(input, out));
-    let _ = with_valid_text(Signal::Logs, input);
+fn fuzz_otlp_logs(input: &[u8]) {
+    check_records(|out| otlp_logs::decode(input, out));
+    let _ = repair_protobuf_utf8(OtlpSignal::Logs, input);
 }
 
-fn json(signal: Signal, input: &[u8]) {
+fn fuzz_otlp_json(signal: OtlpSignal, input: &[u8]) {
     let Ok(protobuf) = to_protobuf(signal, input) else { return };
     match signal {
-        Signal::Metrics => metrics(&protobuf),
-        Signal::Traces => traces(&protobuf),
-        Signal::Logs => logs(&protobuf),
+        OtlpSignal::Metrics => fuzz_otlp_metrics(&protobuf),
+        OtlpSignal::Traces => fuzz_otlp_traces(&protobuf),
+        OtlpSignal::Logs => fuzz_otlp_logs(&protobuf),
     }
 }
 
-fn exposition(input: &[u8]) {
-    let options = text::Options { now_ms: NOW_NS / 1_000_000, ..text::Options::default() };
-    decoded(text::decode(input, &options, &mut allowance()));
+fn fuzz_exposition(input: &[u8]) {
+    let options = text::TextOptions { now_ms: NOW_NS / 1_000_000, ..text::TextOptions::default() };
+    check_batch(text::decode(input, &options, &mut decode_budget()));
 }
 
 /// Checks that the result of a journald upload does not depend on how the upload is split.
-fn export(input: &[u8]) {
-    let read = |part: usize| {
-        let mut reader = journald::Reader::default();
-        input.chunks(part).try_for_each(|part| reader.feed(part)).and_then(|()| reader.finish()).ok()?;
-        Some(reader.take())
+fn fuzz_journald(input: &[u8]) {
+    let decode = |chunk_bytes: usize| {
+        let mut reader = journald::JournalReader::default();
+        input
+            .chunks(chunk_bytes)
+            .try_for_each(|chunk| reader.feed(chunk))
+            .and_then(|()| reader.finish())
+            .ok()?;
+        Some(reader.take_all())
     };
-    let whole = read(usize::MAX);
-    assert!(read(7) == whole, "it is read differently in parts");
-    if let Some(entries) = whole {
-        records(|out| journald::decode(&entries, out));
+    let unsplit = decode(usize::MAX);
+    assert!(decode(7) == unsplit, "the result depends on how the upload is split");
+    if let Some(entries) = unsplit {
+        check_records(|out| journald::decode(&entries, out));
     }
 }
 
-fn messages(input: &[u8]) {
-    let all = split_messages(input, usize::MAX);
-    assert!(split_messages(input, 5) == all, "it is read differently in parts");
-    let mut decoder = syslog::Decoder::default();
-    let origin = syslog::Origin { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
-    records(|out| {
-        all.iter().try_for_each(|message| decoder.decode(&String::from_utf8_lossy(message), origin, out))
+fn fuzz_syslog(input: &[u8]) {
+    let messages = split_messages(input, usize::MAX);
+    assert!(split_messages(input, 5) == messages, "the result depends on how the stream is split");
+    let mut decoder = syslog::SyslogDecoder::default();
+    let origin = syslog::MessageContext { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
+    check_records(|out| {
+        messages.iter().try_for_each(|message| decoder.decode(&String::from_utf8_lossy(message), origin, out))
     });
 }

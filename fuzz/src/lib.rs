@@ -17,9 +17,9 @@ mod target;
 #[cfg(test)]
 mod tests;
 
-pub use target::Target;
+pub use target::FuzzTarget;
 
 /// Returns all fuzz targets.
-pub fn targets() -> impl Iterator<Item = &'static Target> {
+pub fn targets() -> impl Iterator<Item = &'static FuzzTarget> {
     [ingest::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS].into_iter().flatten()
 }

@@ -14,9 +14,9 @@ use std::sync::OnceLock;
 use std::{env, fs, process};
 
 use anyhow::{Context, Result};
-use tricord_fuzz::{Target, targets};
+use tricord_fuzz::{FuzzTarget, targets};
 
-static TARGET: OnceLock<&Target> = OnceLock::new();
+static TARGET: OnceLock<&FuzzTarget> = OnceLock::new();
 
 libfuzzer_sys::fuzz_target!(init: initialize(), |input: &[u8]| run(input));
 

@@ -5,24 +5,24 @@ use axum::extract::FromRequest;
 use axum::http::Request;
 use futures::executor::block_on;
 use tricord_logql::ast::Expr;
-use tricord_logql::pipeline::{Needs, Pipeline};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
-use tricord_proxy::api::params::{Params, parse_duration};
-use tricord_proxy::api::{Origin, RequestContext, read_parameters};
+use tricord_proxy::api::params::{RequestParams, parse_duration};
+use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
 
-use crate::target::{Target, as_text, recorded_queries, texts};
+use crate::target::{FuzzTarget, fixture_query_seeds, text_seeds, with_text};
 
-pub(crate) const TARGETS: &[Target] = &[
-    Target::new("promql", || texts(&PROMQL), |input| as_text(input, promql)),
-    Target::new("logql", logql_seeds, |input| as_text(input, logql)),
-    Target::new("traceql", traceql_seeds, |input| as_text(input, traceql)),
-    Target::new("parameters", || texts(&PARAMETERS), parameters),
-    Target::new("form", || texts(&[FORM]), form),
-    Target::new("remote-read", remote_read_seeds, |input| {
+pub(crate) const TARGETS: &[FuzzTarget] = &[
+    FuzzTarget::new("promql", || text_seeds(&PROMQL), |input| with_text(input, fuzz_promql)),
+    FuzzTarget::new("logql", logql_seeds, |input| with_text(input, fuzz_logql)),
+    FuzzTarget::new("traceql", traceql_seeds, |input| with_text(input, fuzz_traceql)),
+    FuzzTarget::new("parameters", || text_seeds(&PARAMETERS), fuzz_query_string),
+    FuzzTarget::new("form", || text_seeds(&[FORM]), fuzz_form),
+    FuzzTarget::new("remote-read", remote_read_seeds, |input| {
         // Also compress the input, because most mutations of compressed data fail in the Snappy decoder.
         let _ = is_read_request(input);
         let _ = is_read_request(&snap::raw::Encoder::new().compress_vec(input).unwrap());
@@ -79,69 +79,75 @@ const FORM: &str = "--x\r\nContent-Disposition: form-data; name=\"query\"\r\n\r\
     content-disposition: form-data; filename=\"q\"; name=\"a\\\"b\"\r\n\r\n1\r\n--x--\r\n";
 
 fn logql_seeds() -> Vec<Vec<u8>> {
-    [texts(&LOGQL), recorded_queries("logql/cases.jsonl", "query")].concat()
+    [text_seeds(&LOGQL), fixture_query_seeds("logql/cases.jsonl", "query")].concat()
 }
 
 fn traceql_seeds() -> Vec<Vec<u8>> {
-    [texts(&TRACEQL), recorded_queries("traceql/cases.jsonl", "q")].concat()
+    [text_seeds(&TRACEQL), fixture_query_seeds("traceql/cases.jsonl", "q")].concat()
 }
 
 fn remote_read_seeds() -> Vec<Vec<u8>> {
-    let query = ReadQuery::named("up", 1_700_000_000_000, 1_700_000_600_000).and(2, "job", "a|b");
+    let query =
+        ReadQuery::for_metric("up", 1_700_000_000_000, 1_700_000_600_000).with_matcher(2, "job", "a|b");
     let body = remote_read_body(&[query], &[1, 0]).unwrap();
     vec![snap::raw::Decoder::new().decompress_vec(&body).unwrap(), body]
 }
 
-fn promql(text: &str) {
+fn fuzz_promql(text: &str) {
     let _ = parse_selector(text);
     if let Ok(expr) = parse(text, &ParserOptions::default()) {
         for printed in [expr.to_string(), pretty(&expr)] {
-            let again = parse(&printed, &ParserOptions::default());
-            assert_eq!(again.as_ref(), Ok(&expr), "it is printed as {printed:?}");
+            let reparsed = parse(&printed, &ParserOptions::default());
+            assert_eq!(reparsed.as_ref(), Ok(&expr), "the printed query does not round-trip: {printed:?}");
         }
         assert!(to_json(&expr).is_object());
     }
 }
 
-fn logql(text: &str) {
+fn fuzz_logql(text: &str) {
     if let Ok(expr) = tricord_logql::parse(text) {
         let printed = expr.to_string();
-        assert_eq!(tricord_logql::parse(&printed).as_ref(), Ok(&expr), "it is printed as {printed:?}");
+        assert_eq!(
+            tricord_logql::parse(&printed).as_ref(),
+            Ok(&expr),
+            "the printed query does not round-trip: {printed:?}"
+        );
         if let Expr::Log(log) = &expr {
-            let mut pipeline = Pipeline::new(log, None, &Needs::All, 0);
-            assert!(pipeline.as_mut().is_ok(), "it is taken, and cannot run");
+            let mut pipeline = Pipeline::new(log, None, &RequiredLabels::All, 0);
+            assert!(pipeline.as_mut().is_ok(), "the query parses, but its pipeline cannot be built");
         }
     }
 }
 
-fn traceql(text: &str) {
+fn fuzz_traceql(text: &str) {
     let _ = tricord_traceql::parse_attribute(text);
     if let Ok(query) = tricord_traceql::parse(text) {
         // The printed query must round-trip, because data nodes receive it as text.
         let printed = query.to_string();
-        let again = tricord_traceql::parse(&printed).map(|query| query.to_string());
-        assert_eq!(again.as_ref(), Ok(&printed));
+        let reparsed = tricord_traceql::parse(&printed).map(|query| query.to_string());
+        assert_eq!(reparsed.as_ref(), Ok(&printed));
     }
 }
 
-fn parameters(input: &[u8]) {
-    let params = Params::parse(&[input]);
+fn fuzz_query_string(input: &[u8]) {
+    let params = RequestParams::parse(&[input]);
     for name in ["time", "start", "end", "step", "timeout", "limit"] {
         let _ =
             (params.time(name), params.duration(name), params.count(name), parse_duration(params.get(name)));
     }
     let now_ms = 1_700_000_000_000;
-    read_parameters(&RequestContext {
+    fuzz_parameters(&RequestContext {
         tenants: Default::default(),
         params,
-        origin: Origin::default(),
+        origin: GrafanaOrigin::default(),
         now_ms,
     });
 }
 
-fn form(input: &[u8]) {
-    for kind in ["multipart/form-data; boundary=x", "application/x-www-form-urlencoded"] {
-        let request = Request::post("/?a=b").header("content-type", kind).body(Body::from(input.to_vec()));
+fn fuzz_form(input: &[u8]) {
+    for content_type in ["multipart/form-data; boundary=x", "application/x-www-form-urlencoded"] {
+        let request =
+            Request::post("/?a=b").header("content-type", content_type).body(Body::from(input.to_vec()));
         let _ = block_on(RequestContext::from_request(request.unwrap(), &()));
     }
 }

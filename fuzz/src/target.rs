@@ -9,20 +9,20 @@ pub(crate) const SCRATCH_VARIABLE: &str = "FUZZ_SCRATCH";
 
 /// A decoder or parser under test.
 #[derive(Clone, Copy, Debug)]
-pub struct Target {
+pub struct FuzzTarget {
     /// The name by which `FUZZ_TARGET` selects this target.
     pub name: &'static str,
     /// The relative cost of one input. The seeded run divides its number of inputs by this value.
     pub cost: u64,
-    /// Returns valid inputs. Call this once before [`Target::run`], because it also sets up the target's
+    /// Returns valid inputs. Call this once before [`FuzzTarget::run`], because it also sets up the target's
     /// state.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    read: fn(&[u8]),
+    check: fn(&[u8]),
 }
 
-impl Target {
-    pub(crate) const fn new(name: &'static str, seeds: fn() -> Vec<Vec<u8>>, read: fn(&[u8])) -> Self {
-        Self { name, cost: 1, seeds, read }
+impl FuzzTarget {
+    pub(crate) const fn new(name: &'static str, seeds: fn() -> Vec<Vec<u8>>, check: fn(&[u8])) -> Self {
+        Self { name, cost: 1, seeds, check }
     }
 
     pub(crate) const fn with_cost(self, cost: u64) -> Self {
@@ -37,13 +37,13 @@ impl Target {
     /// # Panics
     /// If the code under test panics or violates an invariant.
     pub fn run(&self, input: &[u8]) {
-        fs::write(scratch().join("input"), input).unwrap();
-        (self.read)(input);
+        fs::write(scratch_dir().join("input"), input).unwrap();
+        (self.check)(input);
     }
 }
 
 /// Returns the directory for temporary files. The default is a new directory for this process.
-pub(crate) fn scratch() -> &'static Path {
+pub(crate) fn scratch_dir() -> &'static Path {
     static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
         let default = || env::temp_dir().join(format!("tricord-fuzz-{}", process::id()));
         let dir = env::var_os(SCRATCH_VARIABLE).map_or_else(default, PathBuf::from);
@@ -54,24 +54,24 @@ pub(crate) fn scratch() -> &'static Path {
 }
 
 /// Converts strings to seeds.
-pub(crate) fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
+pub(crate) fn text_seeds(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
 /// Calls `read` with the input as text. Invalid UTF-8 is replaced.
-pub(crate) fn as_text(input: &[u8], read: impl FnOnce(&str)) {
-    read(&String::from_utf8_lossy(input));
+pub(crate) fn with_text(input: &[u8], check: impl FnOnce(&str)) {
+    check(&String::from_utf8_lossy(input));
 }
 
 /// Returns files from the optional fixture directory next to the repository as extra seeds.
-pub(crate) fn recorded(paths: &[&str]) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
-    paths.iter().filter_map(|path| fs::read(folder.join(path)).ok()).collect()
+pub(crate) fn fixture_seeds(paths: &[&str]) -> Vec<Vec<u8>> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
+    paths.iter().filter_map(|path| fs::read(dir.join(path)).ok()).collect()
 }
 
 /// Returns one request parameter from each line of a JSON Lines fixture as extra seeds.
-pub(crate) fn recorded_queries(path: &str, parameter: &str) -> Vec<Vec<u8>> {
-    let file = recorded(&[path]).concat();
+pub(crate) fn fixture_query_seeds(path: &str, parameter: &str) -> Vec<Vec<u8>> {
+    let file = fixture_seeds(&[path]).concat();
     let lines = file.split(|byte| *byte == b'\n');
     let cases = lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
     cases.filter_map(|case| Some(case["params"][parameter].as_str()?.as_bytes().to_vec())).collect()

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::target::{SCRATCH_VARIABLE, Target, scratch};
+use crate::target::{FuzzTarget, SCRATCH_VARIABLE, scratch_dir};
 use crate::targets;
 
 /// The memory limits apply to the allocator that the server uses.
@@ -92,12 +92,12 @@ fn describe_input(name: &str, number: impl std::fmt::Display, input: &[u8]) -> S
 /// Runs all targets whose name starts with `FUZZ_TARGET`, and reports the first failure of each.
 fn run_targets() {
     let prefix = std::env::var("FUZZ_TARGET").unwrap_or_default();
-    let selected: Vec<&Target> = targets().filter(|target| target.name.starts_with(&prefix)).collect();
+    let selected: Vec<&FuzzTarget> = targets().filter(|target| target.name.starts_with(&prefix)).collect();
     let names: Vec<&str> = targets().map(|target| target.name).collect();
     assert!(!selected.is_empty(), "no target {prefix:?} among {}", names.join(", "));
     let maximum = getrlimit(Resource::As).maximum;
     let _ = setrlimit(Resource::As, Rlimit { current: Some(MAX_ADDRESS_SPACE_BYTES), maximum });
-    let progress = File::create(scratch().join(PROGRESS_FILE)).unwrap();
+    let progress = File::create(scratch_dir().join(PROGRESS_FILE)).unwrap();
     let record = |text: &str| progress.write_all_at(format!("{text:<80}").as_bytes(), 0).unwrap();
     let mut failures = Vec::new();
     for target in selected {
@@ -127,7 +127,7 @@ fn run_targets() {
 }
 
 /// Runs one input, and returns the reason if the target panics or is too slow.
-fn check_input(target: &Target, input: &[u8]) -> Option<String> {
+fn check_input(target: &FuzzTarget, input: &[u8]) -> Option<String> {
     // Thread CPU time does not depend on the load of the machine.
     let cpu_seconds = || {
         let now = clock_gettime(ClockId::ThreadCPUTime);
@@ -142,7 +142,7 @@ fn check_input(target: &Target, input: &[u8]) -> Option<String> {
 }
 
 /// Reruns the inputs since the last memory check to find the input that exceeded the limit.
-fn find_memory_failure(target: &Target, seeds: &[Vec<u8>], numbers: Range<u64>) -> (u64, String) {
+fn find_memory_failure(target: &FuzzTarget, seeds: &[Vec<u8>], numbers: Range<u64>) -> (u64, String) {
     let last = numbers.end - 1;
     for number in numbers {
         let (input, memory) = (mutate::input(seeds, number), PeakMemory::reset());

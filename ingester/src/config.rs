@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_http_server::Cors;
+use tricord_http_server::CorsPolicy;
 use tricord_model::{ByteSize, HumanDuration};
 
 use crate::error::Error;
-use crate::translate::Translation;
+use crate::translate::TranslationConfig;
 use crate::utc_offset::UtcOffset;
 
 /// Ingester settings.
@@ -37,9 +37,9 @@ pub struct Config {
     /// UTC offset for syslog timestamps that have no time zone, such as `+01:00`.
     pub syslog_offset: UtcOffset,
     /// Translation of OTLP metrics to Prometheus series.
-    pub otlp: Translation,
+    pub otlp: TranslationConfig,
     /// Per-tenant ingestion limits.
-    pub limits: Limits,
+    pub limits: LimitsConfig,
 }
 
 impl Default for Config {
@@ -55,8 +55,8 @@ impl Default for Config {
             cors_origins: Vec::new(),
             spread_streams_above: ByteSize::mib(3),
             syslog_offset: UtcOffset::default(),
-            otlp: Translation::default(),
-            limits: Limits::default(),
+            otlp: TranslationConfig::default(),
+            limits: LimitsConfig::default(),
         }
     }
 }
@@ -66,8 +66,8 @@ impl Config {
     ///
     /// # Errors
     /// [`Error::Invalid`], naming the invalid setting.
-    pub fn check(&self) -> Result<(), Error> {
-        let bounds = [
+    pub fn validate(&self) -> Result<(), Error> {
+        let required = [
             ("max_body_bytes", self.max_body_bytes.as_u64()),
             ("max_remote_write_bytes", self.max_remote_write_bytes.as_u64()),
             ("max_decoded_bytes", self.max_decoded_bytes.as_u64()),
@@ -76,16 +76,18 @@ impl Config {
             ("body_timeout", self.body_timeout.as_millis()),
             ("request_timeout", self.request_timeout.as_millis()),
         ];
-        if let Some((name, _)) = bounds.iter().find(|(_, value)| *value == 0) {
-            return Err(Error::Invalid(format!("{name} is 0: nothing could be written")));
+        if let Some((name, _)) = required.iter().find(|(_, value)| *value == 0) {
+            return Err(Error::Invalid(format!(
+                "{name} is 0, which would reject every write; set a positive value"
+            )));
         }
-        self.cors().check().map_err(Error::Invalid)
+        self.cors().validate().map_err(Error::Invalid)
     }
 
     /// Returns the CORS policy. It allows credentials because most web pages send data with `sendBeacon`,
     /// which requires them.
-    pub(crate) fn cors(&self) -> Cors<'_> {
-        Cors { origins: &self.cors_origins, credentials: true }
+    pub(crate) fn cors(&self) -> CorsPolicy<'_> {
+        CorsPolicy { origins: &self.cors_origins, credentials: true }
     }
 }
 
@@ -93,7 +95,7 @@ impl Config {
 /// limited and clients can lose data when they reach a rate limit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Limits {
+pub struct LimitsConfig {
     /// Limits for the built-in tenants `default` and `tricord`.
     pub unnamed: TenantLimits,
     /// Limits for every other tenant that has no entry in `tenants`.

@@ -19,41 +19,41 @@ pub mod zipkin;
 use tricord_model::{Batch, Labels, MetricMetadata, SeriesBatch, SeriesData};
 
 use crate::error::Error;
-pub use crate::outcome::Rejected;
+pub use crate::outcome::Rejections;
 
 /// Destination for decoded series: either an in-memory batch or the router, which writes directly into the
 /// shards' batches.
-pub trait Sink {
+pub trait SeriesSink {
     /// Adds a series. `labels` are sorted by name, have unique names and no empty values, and include the
     /// metric name. `wire_labels` holds the same labels in the remote write 1.0 encoding, if available, for
-    /// [`tricord_model::read_sent_labels`].
-    fn series(&mut self, labels: &[(&str, &str)], sent: Option<&[u8]>, data: &SeriesData<'_>);
+    /// [`tricord_model::parse_wire_labels`].
+    fn push_series(&mut self, labels: &[(&str, &str)], wire_labels: Option<&[u8]>, data: &SeriesData<'_>);
     /// Adds a series by its encoded labels if they are in the label cache. Returns whether the series was
     /// added.
-    fn recall(&mut self, _sent: &[u8], _data: &SeriesData<'_>) -> bool {
+    fn try_push_cached(&mut self, _wire_labels: &[u8], _data: &SeriesData<'_>) -> bool {
         false
     }
     /// Sets whether the following series are auxiliary. An auxiliary series, such as a histogram bucket,
     /// belongs to a data point that another series represents, so rejecting it does not count as a rejected
     /// data point.
-    fn sides(&mut self, _follow: bool) {}
+    fn set_auxiliary(&mut self, _is_auxiliary: bool) {}
     /// Adds the metadata of a metric family.
-    fn metadata(&mut self, family: String, metadata: MetricMetadata);
+    fn push_metadata(&mut self, family: String, metadata: MetricMetadata);
     /// Returns the counters for invalid data.
-    fn rejected(&mut self) -> &mut Rejected;
+    fn rejected(&mut self) -> &mut Rejections;
 }
 
 /// A decoded write request for one tenant.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Decoded {
+pub struct DecodedRequest {
     /// The valid data.
     pub batch: Batch,
     /// Counts and reasons for the invalid data.
-    pub rejected: Rejected,
+    pub rejected: Rejections,
 }
 
-impl Sink for Decoded {
-    fn series(&mut self, labels: &[(&str, &str)], _sent: Option<&[u8]>, data: &SeriesData<'_>) {
+impl SeriesSink for DecodedRequest {
+    fn push_series(&mut self, labels: &[(&str, &str)], _wire_labels: Option<&[u8]>, data: &SeriesData<'_>) {
         self.batch.series.push(SeriesBatch {
             labels: Labels::from_pairs(labels.iter().copied()),
             samples: data.samples.to_vec(),
@@ -62,11 +62,11 @@ impl Sink for Decoded {
         });
     }
 
-    fn metadata(&mut self, family: String, metadata: MetricMetadata) {
+    fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {
         self.batch.metadata.push((family, metadata));
     }
 
-    fn rejected(&mut self) -> &mut Rejected {
+    fn rejected(&mut self) -> &mut Rejections {
         &mut self.rejected
     }
 }
@@ -74,16 +74,16 @@ impl Sink for Decoded {
 /// Limits the memory that a request may use after decoding. Without it, a small body of repeated two-byte
 /// messages could exhaust memory.
 #[derive(Debug, Clone, Copy)]
-pub struct Allowance {
-    left: usize,
+pub struct DecodeBudget {
+    remaining: usize,
     limit: usize,
 }
 
-impl Allowance {
+impl DecodeBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { left: limit, limit }
+        Self { remaining: limit, limit }
     }
 
     /// Deducts `bytes` from the budget.
@@ -91,13 +91,14 @@ impl Allowance {
     /// # Errors
     /// [`Error::TooLarge`] if the remaining budget is too small.
     pub fn charge(&mut self, bytes: usize) -> Result<(), Error> {
-        match self.left.checked_sub(bytes) {
-            Some(left) => {
-                self.left = left;
+        match self.remaining.checked_sub(bytes) {
+            Some(remaining) => {
+                self.remaining = remaining;
                 Ok(())
             }
             None => Err(Error::TooLarge(format!(
-                "request holds more than {} MiB once decoded: send smaller requests",
+                "request exceeds {} MiB after decoding; send smaller requests or raise \
+                 ingester.max_decoded_bytes",
                 self.limit >> 20
             ))),
         }
@@ -126,7 +127,7 @@ impl Allowance {
     /// Returns the number of bytes charged so far.
     #[must_use]
     pub fn used(&self) -> usize {
-        self.limit - self.left
+        self.limit - self.remaining
     }
 }
 

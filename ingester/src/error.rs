@@ -12,7 +12,7 @@ use tonic::Code;
 use tricord_model::protobuf::WireError;
 use tricord_wire::ErrorKind;
 
-use crate::outcome::{Rejected, Written};
+use crate::outcome::{Rejections, WrittenCounts};
 
 /// A rejected or failed write.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum Error {
     Invalid(String),
     /// The request contains no data to write.
     #[error("{0}")]
-    Nothing(String),
+    EmptyRequest(String),
     /// The request exceeds a size limit, as sent, decompressed or decoded.
     #[error("{0}")]
     TooLarge(String),
@@ -34,7 +34,7 @@ pub enum Error {
     NotImplemented(String),
     /// The body did not arrive before the timeout.
     #[error("{0}")]
-    SlowBody(String),
+    BodyTimeout(String),
     /// The tenant exceeded its rate limit.
     #[error("{message}")]
     RateLimited {
@@ -59,9 +59,9 @@ pub enum Error {
         /// Time to wait before retrying.
         retry_after: Duration,
         /// Data that the other shards acknowledged.
-        written: Box<Written>,
+        written: Box<WrittenCounts>,
         /// Data that the ingester or a shard rejected permanently.
-        rejected: Box<Rejected>,
+        rejected: Box<Rejections>,
     },
     /// A bug or a system failure.
     #[error("{0}")]
@@ -73,11 +73,11 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Invalid(_) | Self::Nothing(_) | Self::Unsupported(_) | Self::NotImplemented(_) => {
+            Self::Invalid(_) | Self::EmptyRequest(_) | Self::Unsupported(_) | Self::NotImplemented(_) => {
                 ErrorKind::Invalid
             }
             Self::TooLarge(_) | Self::RateLimited { .. } => ErrorKind::Limit,
-            Self::SlowBody(_) => ErrorKind::Timeout,
+            Self::BodyTimeout(_) => ErrorKind::Timeout,
             Self::Overloaded { .. } => ErrorKind::Overloaded,
             Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::Internal(_) => ErrorKind::Internal,
@@ -89,7 +89,10 @@ impl Error {
     pub fn retryable(&self) -> bool {
         matches!(
             self,
-            Self::RateLimited { .. } | Self::Overloaded { .. } | Self::Unavailable { .. } | Self::SlowBody(_)
+            Self::RateLimited { .. }
+                | Self::Overloaded { .. }
+                | Self::Unavailable { .. }
+                | Self::BodyTimeout(_)
         )
     }
 
@@ -100,7 +103,7 @@ impl Error {
             Self::RateLimited { retry_after, .. }
             | Self::Overloaded { retry_after, .. }
             | Self::Unavailable { retry_after, .. } => Some(*retry_after),
-            Self::SlowBody(_) => Some(Duration::from_secs(1)),
+            Self::BodyTimeout(_) => Some(Duration::from_secs(1)),
             _ => None,
         }
     }
@@ -110,11 +113,11 @@ impl Error {
     pub fn http_status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
-            Self::Nothing(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::EmptyRequest(_) => StatusCode::UNPROCESSABLE_ENTITY,
             Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Unsupported(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::NotImplemented(_) => StatusCode::NOT_IMPLEMENTED,
-            Self::SlowBody(_)
+            Self::BodyTimeout(_)
             | Self::RateLimited { .. }
             | Self::Overloaded { .. }
             | Self::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
@@ -126,11 +129,11 @@ impl Error {
     #[must_use]
     pub fn grpc_code(&self) -> Code {
         match self {
-            Self::Invalid(_) | Self::Nothing(_) | Self::Unsupported(_) => Code::InvalidArgument,
+            Self::Invalid(_) | Self::EmptyRequest(_) | Self::Unsupported(_) => Code::InvalidArgument,
             // Without RetryInfo, OTLP clients do not retry this code, which is correct for an oversized body.
             Self::TooLarge(_) => Code::ResourceExhausted,
             Self::NotImplemented(_) => Code::Unimplemented,
-            Self::SlowBody(_)
+            Self::BodyTimeout(_)
             | Self::RateLimited { .. }
             | Self::Overloaded { .. }
             | Self::Unavailable { .. } => Code::Unavailable,
@@ -143,11 +146,11 @@ impl Error {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Invalid(_) => "invalid",
-            Self::Nothing(_) => "nothing",
+            Self::EmptyRequest(_) => "nothing",
             Self::TooLarge(_) => "too_large",
             Self::Unsupported(_) => "unsupported",
             Self::NotImplemented(_) => "not_implemented",
-            Self::SlowBody(_) => "slow_body",
+            Self::BodyTimeout(_) => "slow_body",
             Self::RateLimited { .. } => "rate_limited",
             Self::Overloaded { .. } => "overloaded",
             Self::Unavailable { .. } => "unavailable",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use tricord_runtime::{MemoryBudget, Reservation};
+use tricord_runtime::{MemoryBudget, MemoryReservation};
 
 use crate::error::Error;
 
@@ -12,55 +12,58 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Reserves memory from the ingester's budget and the process' budget together.
 #[derive(Clone)]
-pub(crate) struct InFlight {
-    own: MemoryBudget,
+pub(crate) struct InFlightLimiter {
+    ingester: MemoryBudget,
     process: MemoryBudget,
     gauge: Gauge,
 }
 
-impl InFlight {
+impl InFlightLimiter {
     pub(crate) fn new(limit_bytes: u64, process: MemoryBudget, gauge: Gauge) -> Self {
-        Self { own: MemoryBudget::new(limit_bytes), process, gauge }
+        Self { ingester: MemoryBudget::new(limit_bytes), process, gauge }
     }
 
     /// Returns an empty reservation for a new request.
-    pub(crate) fn begin(&self) -> Held {
-        Held { bounds: self.clone(), reservations: None, bytes: 0 }
+    pub(crate) fn begin(&self) -> InFlightReservation {
+        InFlightReservation { limiter: self.clone(), reservations: None, bytes: 0 }
     }
 }
 
 /// The memory reserved by one request. It is released on drop.
-pub(crate) struct Held {
-    bounds: InFlight,
-    reservations: Option<(Reservation, Reservation)>,
+pub(crate) struct InFlightReservation {
+    limiter: InFlightLimiter,
+    reservations: Option<(MemoryReservation, MemoryReservation)>,
     bytes: u64,
 }
 
-impl Held {
+impl InFlightReservation {
     /// Reserves `bytes` more, or fails with [`Error::Overloaded`].
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let bytes = bytes as u64;
-        let grown = match &mut self.reservations {
-            Some((own, process)) => own.try_grow(bytes) && process.try_grow(bytes),
+        let is_reserved = match &mut self.reservations {
+            Some((ingester, process)) => ingester.try_grow(bytes) && process.try_grow(bytes),
             None => {
-                let both = self.bounds.own.try_reserve(bytes).zip(self.bounds.process.try_reserve(bytes));
-                self.reservations = both;
+                let reservations =
+                    self.limiter.ingester.try_reserve(bytes).zip(self.limiter.process.try_reserve(bytes));
+                self.reservations = reservations;
                 self.reservations.is_some()
             }
         };
-        if !grown {
-            let message = "too many writes are in flight for the memory there is: come back later".to_owned();
+        if !is_reserved {
+            let message = "in-flight writes exceed the memory limit; retry later, or raise \
+                 ingester.max_in_flight_bytes or the process memory limit"
+                .to_owned();
             return Err(Error::Overloaded { message, retry_after: RETRY_AFTER });
         }
         self.bytes += bytes;
-        self.bounds.gauge.inc_by(bytes as i64);
+        self.limiter.gauge.inc_by(bytes as i64);
         Ok(())
     }
 }
 
-impl Drop for Held {
+impl Drop for InFlightReservation {
     fn drop(&mut self) {
-        self.bounds.gauge.dec_by(self.bytes as i64);
+        self.limiter.gauge.dec_by(self.bytes as i64);
     }
 }
 
@@ -69,17 +72,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_bounds_hold_and_give_back() {
-        for (own, process) in [(100, 1000), (1000, 100)] {
+    fn enforces_both_limits_and_releases_on_drop() {
+        for (ingester, process) in [(100, 1000), (1000, 100)] {
             let process = MemoryBudget::new(process);
-            let bounds = InFlight::new(own, process.clone(), Gauge::default());
-            let mut held = bounds.begin();
-            assert!(held.grow(60).is_ok());
-            assert!(matches!(held.grow(60), Err(Error::Overloaded { .. })));
-            assert!(matches!(bounds.begin().grow(60), Err(Error::Overloaded { .. })));
-            drop(held);
-            assert_eq!((process.usage(), bounds.gauge.get()), (0, 0));
-            assert!(bounds.begin().grow(100).is_ok());
+            let limiter = InFlightLimiter::new(ingester, process.clone(), Gauge::default());
+            let mut reservation = limiter.begin();
+            assert!(reservation.grow(60).is_ok());
+            assert!(matches!(reservation.grow(60), Err(Error::Overloaded { .. })));
+            assert!(matches!(limiter.begin().grow(60), Err(Error::Overloaded { .. })));
+            drop(reservation);
+            assert_eq!((process.usage(), limiter.gauge.get()), (0, 0));
+            assert!(limiter.begin().grow(100).is_ok());
         }
     }
 }

@@ -7,38 +7,38 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use tricord_metadata_client::{Cluster, TenantUse};
+use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_model::{ShardId, Tenant};
 use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, now_ms};
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use crate::config::{Config, TenantLimits};
-use crate::decode::{self, Decoded};
+use crate::decode::{self, DecodedRequest};
 use crate::error::Error;
-use crate::forward::{Forwarded, Forwarder};
-use crate::in_flight::InFlight;
+use crate::forward::{ForwardResult, Forwarder};
+use crate::in_flight::InFlightLimiter;
 use crate::label_cache::LabelCache;
-use crate::limits::{self, Limiter};
+use crate::limits::{self, TenantLimiter};
 use crate::log_rules::LogRules;
-use crate::metrics::Metrics;
-use crate::outcome::{Outcome, Rejected, Written};
-use crate::route::spread::Spread;
-use crate::route::{RecordIdentity, Rounds, Routed, Router};
-use crate::usage::Usage;
+use crate::metrics::IngesterMetrics;
+use crate::outcome::{Rejections, WriteOutcome, WrittenCounts};
+use crate::route::spread::StreamSpreader;
+use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
+use crate::usage::UsageTracker;
 
 /// Work on at most this many bytes runs on the current thread, because a handoff would cost more than the
 /// work.
 ///
 /// This is about 0.5 ms of decoding.
-const INLINE_BYTES: usize = 512 << 10;
+const MAX_INLINE_BYTES: usize = 512 << 10;
 /// Minimum interval between warnings about failed writes.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The process-wide dependencies of an ingester.
 #[derive(Clone)]
-pub struct Deps {
+pub struct IngesterDeps {
     /// The cluster to write to.
-    pub cluster: Cluster,
+    pub cluster: ClusterHandle,
     /// The registry for the ingester's metrics.
     pub metrics: tricord_runtime::Metrics,
     /// The process' memory budget.
@@ -50,52 +50,55 @@ pub struct Deps {
 /// The state of the write path, shared by all listeners.
 pub struct Ingester {
     pub(crate) config: Config,
-    limiter: Limiter,
+    limiter: TenantLimiter,
     pub(crate) forwarder: Forwarder,
-    pub(crate) in_flight: InFlight,
-    pub(crate) memory: Arc<LabelCache>,
-    spread: Option<Arc<Spread>>,
+    pub(crate) in_flight: InFlightLimiter,
+    pub(crate) label_cache: Arc<LabelCache>,
+    spread: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
-    pub(crate) metrics: Metrics,
-    usage: Usage,
+    pub(crate) metrics: IngesterMetrics,
+    usage: UsageTracker,
     /// The origin of the monotonic clock for rate limits.
     started: Instant,
-    told_failed: LogLimiter,
+    failure_log_limiter: LogLimiter,
     scheduler: FairScheduler,
 }
 
 impl Ingester {
     /// Creates an ingester for client data.
     #[must_use]
-    pub fn new(config: Config, deps: Deps) -> Arc<Self> {
+    pub fn new(config: Config, deps: IngesterDeps) -> Arc<Self> {
         Self::build(config, deps, false)
     }
 
     /// Creates an ingester for data that the cluster generates itself, which a restore may replace.
     #[must_use]
-    pub fn internal(config: Config, deps: Deps) -> Arc<Self> {
+    pub fn internal(config: Config, deps: IngesterDeps) -> Arc<Self> {
         Self::build(config, deps, true)
     }
 
-    fn build(config: Config, deps: Deps, is_internal: bool) -> Arc<Self> {
-        let metrics = Metrics::new(&deps.metrics);
-        let memory = Arc::new(LabelCache::new(deps.memory.limit(), metrics.cached_label_sets.clone()));
-        let in_flight =
-            InFlight::new(config.max_in_flight_bytes.as_u64(), deps.memory, metrics.in_flight_bytes.clone());
-        let node_bytes = config.max_in_flight_bytes_per_node.as_usize();
-        let forwarder = Forwarder::new(deps.cluster, node_bytes, metrics.clone(), is_internal);
+    fn build(config: Config, deps: IngesterDeps, is_internal: bool) -> Arc<Self> {
+        let metrics = IngesterMetrics::new(&deps.metrics);
+        let label_cache = Arc::new(LabelCache::new(deps.memory.limit(), metrics.cached_label_sets.clone()));
+        let in_flight = InFlightLimiter::new(
+            config.max_in_flight_bytes.as_u64(),
+            deps.memory,
+            metrics.in_flight_bytes.clone(),
+        );
+        let max_bytes_per_node = config.max_in_flight_bytes_per_node.as_usize();
+        let forwarder = Forwarder::new(deps.cluster, max_bytes_per_node, metrics.clone(), is_internal);
         Arc::new(Self {
-            limiter: Limiter::new(config.limits.clone()),
+            limiter: TenantLimiter::new(config.limits.clone()),
             forwarder,
             in_flight,
-            memory,
-            spread: Spread::new(config.spread_streams_above.as_u64(), metrics.spread_records.clone()),
+            label_cache,
+            spread: StreamSpreader::new(config.spread_streams_above.as_u64(), metrics.spread_records.clone()),
             log_rules: RwLock::default(),
             metrics,
-            usage: Usage::new(&deps.metrics),
+            usage: UsageTracker::new(&deps.metrics),
             scheduler: deps.scheduler,
             started: Instant::now(),
-            told_failed: LogLimiter::new(LOG_INTERVAL),
+            failure_log_limiter: LogLimiter::new(LOG_INTERVAL),
             config,
         })
     }
@@ -112,28 +115,28 @@ impl Ingester {
     pub async fn write(
         &self,
         tenant: &Tenant,
-        decoded: Decoded,
+        decoded: DecodedRequest,
         protocol: &'static str,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<WriteOutcome, Error> {
         let deadline = self.deadline();
         if decoded.batch.is_empty() {
-            self.metrics.rejected("invalid", &decoded.rejected);
-            return Ok(Outcome { written: Written::default(), rejected: decoded.rejected });
+            self.metrics.record_rejected("invalid", &decoded.rejected);
+            return Ok(WriteOutcome { written: WrittenCounts::default(), rejected: decoded.rejected });
         }
-        let items = decoded.batch.samples() + decoded.batch.spans.len();
-        let mut router = self.router(tenant, items * 256, deadline).await?;
+        let items = decoded.batch.sample_count() + decoded.batch.spans.len();
+        let mut router = self.new_router(tenant, items * 256, deadline).await?;
         let routing = move || {
-            router.take(decoded);
+            router.add_decoded(decoded);
             router.finish()
         };
-        let routed = self.compute(tenant, items * 512, routing).await;
-        let sent = self.send(tenant, routed, deadline).await?;
-        self.finish(sent, protocol)
+        let routed = self.run_cpu_work(tenant, items * 512, routing).await;
+        let request = self.send(tenant, routed, deadline).await?;
+        self.finish(request, protocol)
     }
 
     /// Runs the CPU work of a tenant's write under the fairness scheduler. Work on up to [`MAX_INLINE_BYTES`]
     /// runs on the current thread, and larger work on the blocking pool.
-    pub(crate) async fn compute<R: Send + 'static>(
+    pub(crate) async fn run_cpu_work<R: Send + 'static>(
         &self,
         tenant: &Tenant,
         bytes: usize,
@@ -142,7 +145,7 @@ impl Ingester {
         let _write = self.scheduler.begin_write();
         let (scheduler, tenant) = (self.scheduler.clone(), tenant.clone());
         let work = move || scheduler.run_write(&tenant, work);
-        if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
+        if bytes <= MAX_INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
     }
 
     /// Returns the deadline for a request that arrives now.
@@ -151,18 +154,18 @@ impl Ingester {
     }
 
     /// Rejects a request before it is decoded if the tenant's previous request exceeded the rate limit.
-    pub(crate) fn check_held_back(&self, tenant: &Tenant) -> Result<(), Error> {
-        let held_back = self.limiter.held_back(tenant, self.started.elapsed());
-        held_back.inspect_err(|_| self.usage.refused(tenant, "requests over the rate", 1))
+    pub(crate) fn check_throttled(&self, tenant: &Tenant) -> Result<(), Error> {
+        let result = self.limiter.check_throttle(tenant, self.started.elapsed());
+        result.inspect_err(|_| self.usage.record_rejected(tenant, "requests over the rate", 1))
     }
 
     /// Creates the router that a decoder fills with a request. `bytes` is the estimated request size.
-    pub(crate) async fn router(
+    pub(crate) async fn new_router(
         &self,
         tenant: &Tenant,
         bytes: usize,
         deadline: Instant,
-    ) -> Result<Router, Error> {
+    ) -> Result<ShardRouter, Error> {
         let map =
             self.forwarder.cluster.map_with_shards(deadline).await.map_err(|error| Error::Unavailable {
                 message: error.message,
@@ -170,11 +173,13 @@ impl Ingester {
                 written: Box::default(),
                 rejected: Box::default(),
             })?;
-        self.limiter.adopt(&map);
-        self.check_held_back(tenant)?;
+        self.limiter.update_overrides(&map);
+        self.check_throttled(tenant)?;
         let (shards, now_ns) = (map.shard_count(), now_ms().saturating_mul(1_000_000));
-        let spreading = self.spread.as_ref().map(|all| all.request(shards, self.started.elapsed(), now_ns));
-        let router = Router::new(tenant.clone(), shards, self.limiter.of(tenant), bytes).spreading(spreading);
+        let spreading =
+            self.spread.as_ref().map(|spread| spread.for_request(shards, self.started.elapsed(), now_ns));
+        let router = ShardRouter::new(tenant.clone(), shards, self.limiter.limits_for(tenant), bytes)
+            .with_spreader(spreading);
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
     }
 
@@ -182,22 +187,23 @@ impl Ingester {
     pub(crate) async fn send(
         &self,
         tenant: &Tenant,
-        routed: Routed,
+        routed: RoutedRequest,
         deadline: Instant,
     ) -> Result<ForwardedRequest, Error> {
-        let Routed { rounds, items, spans, records, invalid: mut rejected, misshapen, limits } = routed;
-        self.metrics.rejected("invalid", &rejected);
-        self.metrics.rejected("limit", &misshapen);
-        self.usage.refused(tenant, "invalid", rejected.items());
-        self.usage.refused(tenant, "labels", misshapen.items());
-        rejected.add(misshapen);
+        let RoutedRequest { rounds, items, spans, records, invalid: mut rejected, over_limit, limits } =
+            routed;
+        self.metrics.record_rejected("invalid", &rejected);
+        self.metrics.record_rejected("limit", &over_limit);
+        self.usage.record_rejected(tenant, "invalid", rejected.items());
+        self.usage.record_rejected(tenant, "labels", over_limit.items());
+        rejected.add(over_limit);
         if rounds.is_empty() {
             return Ok(ForwardedRequest { rejected, ..ForwardedRequest::new(tenant) });
         }
-        let sent = limits::Sent { items, spans, records };
-        let taken = self.take_rates(tenant, &limits, &sent).await;
-        taken.inspect_err(|_| self.usage.refused(tenant, "rate", items))?;
-        let span = sending_span(tenant, &rounds, items);
+        let counts = limits::RequestCounts { items, spans, records };
+        let charged = self.charge_rate_limits(tenant, &limits, &counts).await;
+        charged.inspect_err(|_| self.usage.record_rejected(tenant, "rate", items))?;
+        let span = forward_span(tenant, &rounds, items);
         let writing = self.forwarder.write(tenant, limits.max_series, rounds, deadline);
         let forwarded = tracing::Instrument::instrument(writing, span.clone()).await;
         if !forwarded.failed.is_empty() {
@@ -207,23 +213,23 @@ impl Ingester {
     }
 
     /// Charges a request to the tenant's token buckets, which all ingesters share.
-    async fn take_rates(
+    async fn charge_rate_limits(
         &self,
         tenant: &Tenant,
         limits: &TenantLimits,
-        sent: &limits::Sent,
+        counts: &limits::RequestCounts,
     ) -> Result<(), Error> {
-        for of in limits::rates(tenant, limits, sent) {
-            match self.forwarder.take_rate(tenant, &of).await {
+        for charge in limits::rate_charges(tenant, limits, counts) {
+            match self.forwarder.take_rate(tenant, &charge).await {
                 Ok(None) => {}
                 Ok(Some(wait)) => {
-                    self.limiter.hold_back(tenant, &of, wait, self.started.elapsed());
-                    return Err(of.too_fast(tenant, wait));
+                    self.limiter.throttle(tenant, &charge, wait, self.started.elapsed());
+                    return Err(charge.rate_limit_error(tenant, wait));
                 }
                 Err(error) => {
                     // The data node is too old or has just failed. Enforce the limit locally instead.
-                    tracing::debug!(%error, %tenant, "the tenant's rate is counted by this ingester alone");
-                    self.limiter.take(tenant, &of, self.started.elapsed())?;
+                    tracing::debug!(%error, %tenant, "cannot check the cluster-wide rate limit; enforcing it on this ingester only");
+                    self.limiter.charge_locally(tenant, &charge, self.started.elapsed())?;
                 }
             }
         }
@@ -232,42 +238,53 @@ impl Ingester {
 
     /// Returns the accepted and rejected usage of each tenant in this process.
     #[must_use]
-    pub fn tenants(&self) -> Vec<TenantUse> {
+    pub fn tenant_usage(&self) -> Vec<TenantUse> {
         self.usage.report()
     }
 
     /// Resends a request, routed with full label sets, to the shards that did not know some of its series.
-    pub(crate) async fn send_named(
+    pub(crate) async fn resend_with_labels(
         &self,
         tenant: &Tenant,
-        routed: Routed,
+        routed: RoutedRequest,
         deadline: Instant,
-        sent: &mut ForwardedRequest,
+        request: &mut ForwardedRequest,
     ) {
-        let span = sending_span(tenant, &routed.rounds, routed.items);
-        let allowed = routed.limits.max_series;
-        let writing =
-            self.forwarder.write_named(tenant, allowed, routed.rounds, deadline, &mut sent.forwarded);
+        let span = forward_span(tenant, &routed.rounds, routed.items);
+        let max_series = routed.limits.max_series;
+        let writing = self.forwarder.write_with_labels(
+            tenant,
+            max_series,
+            routed.rounds,
+            deadline,
+            &mut request.forwarded,
+        );
         tracing::Instrument::instrument(writing, span).await;
     }
 
     /// Records the metrics and usage of a forwarded request and returns its outcome.
-    pub(crate) fn finish(&self, sent: ForwardedRequest, protocol: &'static str) -> Result<Outcome, Error> {
-        let ForwardedRequest { tenant, mut rejected, mut forwarded } = sent;
+    pub(crate) fn finish(
+        &self,
+        request: ForwardedRequest,
+        protocol: &'static str,
+    ) -> Result<WriteOutcome, Error> {
+        let ForwardedRequest { tenant, mut rejected, mut forwarded } = request;
         let failed = std::mem::take(&mut forwarded.failed);
-        let over_series = forwarded.over_series();
-        let (written, refused) = forwarded.sum();
-        self.metrics.written(protocol, &written);
-        self.metrics.rejected("refused", &refused);
-        self.usage.took(&tenant, written.items());
-        self.usage.refused(&tenant, "series", over_series);
-        self.usage.refused(&tenant, "time", refused.items().saturating_sub(over_series));
-        rejected.add(refused);
-        let worst = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
-        let Some((shard, first)) = worst else { return Ok(Outcome { written, rejected }) };
-        let error = failure(&failed, *shard, first, written, rejected);
-        if let Some(others) = self.told_failed.should_log() {
-            tracing::warn!(%error, others, "writes are not acknowledged");
+        let over_series = forwarded.over_series_limit();
+        let (written, shard_rejected) = forwarded.into_totals();
+        self.metrics.record_written(protocol, &written);
+        self.metrics.record_rejected("refused", &shard_rejected);
+        self.usage.record_accepted(&tenant, written.items());
+        self.usage.record_rejected(&tenant, "series", over_series);
+        self.usage.record_rejected(&tenant, "time", shard_rejected.items().saturating_sub(over_series));
+        rejected.add(shard_rejected);
+        let representative = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
+        let Some((shard, shard_error)) = representative else {
+            return Ok(WriteOutcome { written, rejected });
+        };
+        let error = shard_failure_error(&failed, *shard, shard_error, written, rejected);
+        if let Some(suppressed) = self.failure_log_limiter.should_log() {
+            tracing::warn!(%error, suppressed, "shards did not acknowledge a write");
         }
         Err(error)
     }
@@ -277,9 +294,9 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
-    pub async fn import_text(&self, tenant: &Tenant, text: &str) -> Result<Outcome, Error> {
-        let options = decode::text::Options { now_ms: now_ms(), ..Default::default() };
-        let mut allowance = decode::Allowance::new(self.config.max_decoded_bytes.as_usize());
+    pub async fn import_text(&self, tenant: &Tenant, text: &str) -> Result<WriteOutcome, Error> {
+        let options = decode::text::TextOptions { now_ms: now_ms(), ..Default::default() };
+        let mut allowance = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
         let decoded = decode::text::decode(text.as_bytes(), &options, &mut allowance)?;
         self.write(tenant, decoded, "internal").await
     }
@@ -288,8 +305,8 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
-    pub async fn export_traces(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<Outcome, Error> {
-        let mut allowance = decode::Allowance::new(self.config.max_decoded_bytes.as_usize());
+    pub async fn export_traces(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<WriteOutcome, Error> {
+        let mut allowance = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
         let decoded = decode::otlp::decode_traces(&request, &mut allowance)?;
         self.write(tenant, decoded, "internal").await
     }
@@ -298,19 +315,19 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
-    pub async fn export_logs(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<Outcome, Error> {
+    pub async fn export_logs(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<WriteOutcome, Error> {
         let deadline = self.deadline();
-        let mut router = self.router(tenant, request.len(), deadline).await?;
+        let mut router = self.new_router(tenant, request.len(), deadline).await?;
         let limit = self.config.max_decoded_bytes.as_usize();
         let identity = RecordIdentity::from_body(&request);
-        router.records(identity, limit, |out| decode::logs::otlp::decode(&request, out))?;
-        let sent = self.send(tenant, router.finish(), deadline).await?;
-        self.finish(sent, "internal")
+        router.add_records(identity, limit, |out| decode::logs::otlp::decode(&request, out))?;
+        let request = self.send(tenant, router.finish(), deadline).await?;
+        self.finish(request, "internal")
     }
 
     /// Replaces the log rules. The new rules apply from the next request.
     pub fn set_log_rules(&self, mut rules: LogRules) {
-        rules.count_in(|rule, result| self.metrics.log_rule(rule, result));
+        rules.register_counters(|rule, result| self.metrics.log_rule_counter(rule, result));
         *self.log_rules.write() = Some(Arc::new(rules));
     }
 
@@ -326,8 +343,8 @@ impl Ingester {
 pub(crate) struct ForwardedRequest {
     tenant: Tenant,
     /// Data that was rejected before forwarding.
-    rejected: Rejected,
-    forwarded: Forwarded,
+    rejected: Rejections,
+    forwarded: ForwardResult,
 }
 
 impl ForwardedRequest {
@@ -336,21 +353,21 @@ impl ForwardedRequest {
     }
 
     /// Returns whether any shard needs the request again with full label sets.
-    pub(crate) fn lacks_labels(&self) -> bool {
-        !self.forwarded.unknowing.is_empty()
+    pub(crate) fn needs_labels(&self) -> bool {
+        !self.forwarded.needs_labels.is_empty()
     }
 
     /// Marks the shards that need full label sets as failed, because the request cannot be resent.
-    pub(crate) fn cannot_name(&mut self, why: &Error) {
-        let kind = if why.retryable() { ErrorKind::Overloaded } else { ErrorKind::Invalid };
-        let error = WireError { kind, message: why.to_string(), retry_after: why.retry_after() };
-        for shard in std::mem::take(&mut self.forwarded.unknowing) {
+    pub(crate) fn fail_resend(&mut self, cause: &Error) {
+        let kind = if cause.retryable() { ErrorKind::Overloaded } else { ErrorKind::Invalid };
+        let error = WireError { kind, message: cause.to_string(), retry_after: cause.retry_after() };
+        for shard in std::mem::take(&mut self.forwarded.needs_labels) {
             self.forwarded.failed.insert(shard, error.clone());
         }
     }
 }
 
-fn sending_span(tenant: &Tenant, rounds: &Rounds, items: u64) -> tracing::Span {
+fn forward_span(tenant: &Tenant, rounds: &BatchRounds, items: u64) -> tracing::Span {
     tracing::info_span!(
         target: "tricord::request",
         "write",
@@ -365,24 +382,28 @@ fn sending_span(tenant: &Tenant, rounds: &Rounds, items: u64) -> tracing::Span {
 
 /// Builds the error for a request with failed shards. `shard` and `shard_error` determine the kind and
 /// message.
-fn failure(
+fn shard_failure_error(
     failed: &BTreeMap<ShardId, WireError>,
     shard: ShardId,
-    first: &WireError,
-    written: Written,
-    rejected: Rejected,
+    shard_error: &WireError,
+    written: WrittenCounts,
+    rejected: Rejections,
 ) -> Error {
     let message = match failed.len() {
-        1 => format!("shard {shard} did not acknowledge: {}", first.message),
-        many => format!("{many} shards did not acknowledge, shard {shard} for one: {}", first.message),
+        1 => format!("shard {shard} did not acknowledge: {}", shard_error.message),
+        count => {
+            format!("{count} shards did not acknowledge, including shard {shard}: {}", shard_error.message)
+        }
     };
     let retry_after = failed.values().filter_map(|error| error.retry_after).max();
     let retry_after = retry_after.unwrap_or(Duration::from_secs(1));
-    match first.kind {
+    match shard_error.kind {
         ErrorKind::Invalid => Error::Invalid(message),
         // The message itself exceeds a limit, so a retry would fail too.
         ErrorKind::Limit => Error::TooLarge(message),
-        ErrorKind::Overloaded if written == Written::default() => Error::Overloaded { message, retry_after },
+        ErrorKind::Overloaded if written == WrittenCounts::default() => {
+            Error::Overloaded { message, retry_after }
+        }
         // Any other failure of a data node may be transient, and retrying is safe.
         _ => Error::Unavailable {
             message,

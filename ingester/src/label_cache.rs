@@ -12,25 +12,25 @@ use prometheus_client::metrics::gauge::Gauge;
 use tricord_model::{MetricMetadata, SeriesData, ShardId, Tenant};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::decode::Sink;
-use crate::outcome::Rejected;
-use crate::route::Router;
+use crate::decode::SeriesSink;
+use crate::outcome::Rejections;
+use crate::route::ShardRouter;
 
 /// Approximate memory use of an entry, including its hash table slot.
-const SEEN_BYTES: u64 = size_of::<Seen>() as u64 + 12;
+const ENTRY_BYTES: u64 = size_of::<CacheEntry>() as u64 + 12;
 /// The cache may use the process' memory limit divided by this value.
-const PART_OF_MEMORY: u64 = 8;
+const MEMORY_DIVISOR: u64 = 8;
 /// Interval for evicting entries that were not used since the previous sweep. Longer than typical scrape
 /// intervals.
-const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60);
-const MAX_LEARNT: usize = 1 << 16;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 60);
+const MAX_INSERTS_PER_REQUEST: usize = 1 << 16;
 
 /// A 96-bit hash of the tenant and the encoded labels. Among a billion entries, the probability of any
 /// collision is below 10⁻¹¹.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Key([u32; 3]);
+struct CacheKey([u32; 3]);
 
-impl Key {
+impl CacheKey {
     /// Returns the hash for table lookups.
     #[inline]
     fn hash(self) -> u64 {
@@ -41,68 +41,68 @@ impl Key {
 /// The fingerprint and shard of a validated label set. The fingerprint is stored as two `u64`s because the
 /// alignment of a `u128` would enlarge the entry.
 #[derive(Debug)]
-struct Seen {
-    key: Key,
+struct CacheEntry {
+    key: CacheKey,
     fingerprint: [u64; 2],
     shard: u16,
     /// Whether the entry was used since the last sweep.
     is_used: AtomicBool,
 }
 
-fn halves(whole: u128) -> [u64; 2] {
-    [whole as u64, (whole >> 64) as u64]
+fn split_u128(value: u128) -> [u64; 2] {
+    [value as u64, (value >> 64) as u64]
 }
 
 /// Cache entries in insertion order, with a hash index. Clients send series in a stable order, so the next
 /// entry usually follows the previous hit and needs no index lookup.
-struct Known {
-    list: Vec<Seen>,
-    places: HashTable<u32>,
-    swept: Instant,
+struct EntryTable {
+    entries: Vec<CacheEntry>,
+    index: HashTable<u32>,
+    last_sweep: Instant,
 }
 
-impl Known {
+impl EntryTable {
     /// Returns the position of the entry for `key`, checking position `hint` first.
     #[inline]
-    fn find(&self, key: Key, guess: usize) -> Option<usize> {
-        if self.list.get(guess).is_some_and(|seen| seen.key == key) {
-            return Some(guess);
+    fn find(&self, key: CacheKey, hint: usize) -> Option<usize> {
+        if self.entries.get(hint).is_some_and(|entry| entry.key == key) {
+            return Some(hint);
         }
-        self.places
-            .find(key.hash(), |place| self.at(*place).is_some_and(|seen| seen.key == key))
+        self.index
+            .find(key.hash(), |position| self.get(*position).is_some_and(|entry| entry.key == key))
             .map(|p| *p as usize)
     }
 
     #[inline]
-    fn at(&self, place: u32) -> Option<&Seen> {
-        self.list.get(place as usize)
+    fn get(&self, position: u32) -> Option<&CacheEntry> {
+        self.entries.get(position as usize)
     }
 
-    fn push(&mut self, seen: Seen) {
-        let Self { list, places, .. } = self;
-        places.insert_unique(seen.key.hash(), list.len() as u32, |place| {
-            list.get(*place as usize).map_or(0, |seen| seen.key.hash())
+    fn push(&mut self, entry: CacheEntry) {
+        let Self { entries, index, .. } = self;
+        index.insert_unique(entry.key.hash(), entries.len() as u32, |position| {
+            entries.get(*position as usize).map_or(0, |entry| entry.key.hash())
         });
-        list.push(seen);
+        entries.push(entry);
     }
 
-    fn is_to_sweep(&self, now: Instant) -> bool {
-        now.duration_since(self.swept) >= SWEEP_EVERY
+    fn is_sweep_due(&self, now: Instant) -> bool {
+        now.duration_since(self.last_sweep) >= SWEEP_INTERVAL
     }
 
     /// Evicts the entries that were not used since the last sweep. Eviction rebuilds the index, so it is
     /// skipped unless more than an eighth of the entries are unused or the cache is full.
-    fn sweep(&mut self, now: Instant, max: usize) {
-        self.swept = now;
-        let is_used = |seen: &Seen| seen.is_used.load(Ordering::Relaxed);
-        let used = self.list.iter().filter(|seen| is_used(seen)).count();
-        let spared = if self.list.len() < max { self.list.len() / 8 } else { 0 };
-        if used + spared < self.list.len() {
-            self.places = HashTable::with_capacity(used);
-            let all = std::mem::replace(&mut self.list, Vec::with_capacity(used));
-            all.into_iter().filter(is_used).for_each(|seen| self.push(seen));
+    fn sweep(&mut self, now: Instant, max_entries: usize) {
+        self.last_sweep = now;
+        let is_used = |entry: &CacheEntry| entry.is_used.load(Ordering::Relaxed);
+        let used = self.entries.iter().filter(|entry| is_used(entry)).count();
+        let tolerated_unused = if self.entries.len() < max_entries { self.entries.len() / 8 } else { 0 };
+        if used + tolerated_unused < self.entries.len() {
+            self.index = HashTable::with_capacity(used);
+            let old_entries = std::mem::replace(&mut self.entries, Vec::with_capacity(used));
+            old_entries.into_iter().filter(is_used).for_each(|entry| self.push(entry));
         }
-        self.list.iter_mut().for_each(|seen| *seen.is_used.get_mut() = false);
+        self.entries.iter_mut().for_each(|entry| *entry.is_used.get_mut() = false);
     }
 }
 
@@ -110,10 +110,10 @@ impl Known {
 /// old ones. Clients cycle through their series, so with LRU eviction each entry would be evicted before its
 /// next use.
 pub(crate) struct LabelCache {
-    seen: RwLock<Known>,
-    max: usize,
+    table: RwLock<EntryTable>,
+    max_entries: usize,
     /// Reports the number of entries.
-    shown: Gauge,
+    size_gauge: Gauge,
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ impl Default for LabelCache {
 
 /// How cached series are identified to a data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Naming {
+pub(crate) enum SeriesKeyMode {
     /// By fingerprint only. The data node most likely received the labels when they were cached.
     ByFingerprint,
     /// With full labels. Used after a data node did not recognize a fingerprint.
@@ -134,76 +134,77 @@ pub(crate) enum Naming {
 
 impl LabelCache {
     /// Creates a cache sized for a process memory limit of `memory_bytes`.
-    pub(crate) fn new(memory_bytes: u64, shown: Gauge) -> Self {
-        let seen = Known { list: Vec::new(), places: HashTable::new(), swept: Instant::now() };
-        let max = (memory_bytes / PART_OF_MEMORY / SEEN_BYTES).clamp(1 << 20, u32::MAX.into());
-        Self { seen: RwLock::new(seen), max: max as usize, shown }
+    pub(crate) fn new(memory_bytes: u64, size_gauge: Gauge) -> Self {
+        let table = EntryTable { entries: Vec::new(), index: HashTable::new(), last_sweep: Instant::now() };
+        let max_entries = (memory_bytes / MEMORY_DIVISOR / ENTRY_BYTES).clamp(1 << 20, u32::MAX.into());
+        Self { table: RwLock::new(table), max_entries: max_entries as usize, size_gauge }
     }
 
     /// Calls `work` with a sink that routes a tenant's series through the cache. New entries are inserted
     /// after `work` returns, because it runs under the read lock.
-    pub(crate) fn with<R>(
+    pub(crate) fn with_sink<R>(
         &self,
         tenant: &Tenant,
-        naming: Naming,
-        router: &mut Router,
-        work: impl FnOnce(&mut Recalling<'_>) -> R,
+        key_mode: SeriesKeyMode,
+        router: &mut ShardRouter,
+        work: impl FnOnce(&mut CachingRouter<'_>) -> R,
     ) -> R {
         let tenant = xxh3_128(tenant.as_str().as_bytes());
-        let seen = self.seen.read();
-        let mut sink = Recalling { router, seen, tenant, naming, next: 0, learnt: Vec::new() };
+        let table = self.table.read();
+        let mut sink =
+            CachingRouter { router, table, tenant, key_mode, next_position: 0, pending: Vec::new() };
         let result = work(&mut sink);
-        let (Recalling { seen, learnt, .. }, now) = (sink, Instant::now());
-        if seen.is_to_sweep(now) || !learnt.is_empty() && seen.list.len() < self.max {
-            drop(seen);
-            let mut seen = self.seen.write();
-            if seen.is_to_sweep(now) {
-                seen.sweep(now, self.max);
+        let (CachingRouter { table, pending, .. }, now) = (sink, Instant::now());
+        if table.is_sweep_due(now) || !pending.is_empty() && table.entries.len() < self.max_entries {
+            drop(table);
+            let mut table = self.table.write();
+            if table.is_sweep_due(now) {
+                table.sweep(now, self.max_entries);
             }
-            for one in learnt {
+            for entry in pending {
                 // A concurrent request may have inserted the same key.
-                if seen.list.len() < self.max && seen.find(one.key, usize::MAX).is_none() {
-                    seen.push(one);
+                if table.entries.len() < self.max_entries && table.find(entry.key, usize::MAX).is_none() {
+                    table.push(entry);
                 }
             }
-            self.shown.set(seen.list.len() as i64);
+            self.size_gauge.set(table.entries.len() as i64);
         }
         result
     }
 }
 
-/// A sink that passes series to a [`Router`], and looks up their labels in the cache.
-pub(crate) struct Recalling<'a> {
-    router: &'a mut Router,
-    seen: RwLockReadGuard<'a, Known>,
+/// A sink that passes series to a [`ShardRouter`], and looks up their labels in the cache.
+pub(crate) struct CachingRouter<'a> {
+    router: &'a mut ShardRouter,
+    table: RwLockReadGuard<'a, EntryTable>,
     /// A hash of the tenant's name.
     tenant: u128,
-    naming: Naming,
+    key_mode: SeriesKeyMode,
     /// The position after the previous cache hit.
-    next: usize,
-    learnt: Vec<Seen>,
+    next_position: usize,
+    pending: Vec<CacheEntry>,
 }
 
-impl Recalling<'_> {
-    fn key(&self, sent: &[u8]) -> Key {
+impl CachingRouter<'_> {
+    fn key(&self, wire_labels: &[u8]) -> CacheKey {
         // Combine the tenant by XOR instead of as a seed, because seeded hashing is several times slower for
         // long inputs.
-        let hash = xxh3_128(sent) ^ self.tenant;
-        Key([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
+        let hash = xxh3_128(wire_labels) ^ self.tenant;
+        CacheKey([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 
-    fn learn(&mut self, seen: Seen) {
-        if self.learnt.len() < MAX_LEARNT {
-            self.learnt.push(seen);
+    fn queue_insert(&mut self, entry: CacheEntry) {
+        if self.pending.len() < MAX_INSERTS_PER_REQUEST {
+            self.pending.push(entry);
         }
     }
 
     /// Returns the cached fingerprint and shard for `key`, and marks the entry as used.
     #[inline]
-    fn find(&mut self, key: Key) -> Option<(u128, ShardId)> {
-        let place = self.seen.find(key, self.next)?;
-        self.next = place + 1;
-        let Seen { fingerprint: [low, high], shard, is_used, .. } = self.seen.list.get(place)?;
+    fn find(&mut self, key: CacheKey) -> Option<(u128, ShardId)> {
+        let position = self.table.find(key, self.next_position)?;
+        self.next_position = position + 1;
+        let CacheEntry { fingerprint: [low, high], shard, is_used, .. } = self.table.entries.get(position)?;
         // Write only if the flag changes, so that cores can share the cache line.
         if !is_used.load(Ordering::Relaxed) {
             is_used.store(true, Ordering::Relaxed);
@@ -212,39 +213,42 @@ impl Recalling<'_> {
     }
 }
 
-impl Sink for Recalling<'_> {
-    fn series(&mut self, labels: &[(&str, &str)], sent: Option<&[u8]>, data: &SeriesData<'_>) {
-        let placed = self.router.place(labels, data);
+impl SeriesSink for CachingRouter<'_> {
+    fn push_series(&mut self, labels: &[(&str, &str)], wire_labels: Option<&[u8]>, data: &SeriesData<'_>) {
+        let placed = self.router.add_series(labels, data);
         // Cache the labels only if the data node can parse their entire encoding, because a resend forwards
         // these bytes.
-        let is_whole = |sent: &&[u8]| tricord_model::read_sent_labels(sent, &mut Vec::new()) == sent.len();
-        if let (Some((fingerprint, shard)), Some(sent)) = (placed, sent.filter(is_whole))
+        let is_fully_readable = |wire_labels: &&[u8]| {
+            tricord_model::parse_wire_labels(wire_labels, &mut Vec::new()) == wire_labels.len()
+        };
+        if let (Some((fingerprint, shard)), Some(wire_labels)) =
+            (placed, wire_labels.filter(is_fully_readable))
             && let Ok(shard) = u16::try_from(shard.0)
         {
-            self.learn(Seen {
-                key: self.key(sent),
-                fingerprint: halves(fingerprint),
+            self.queue_insert(CacheEntry {
+                key: self.key(wire_labels),
+                fingerprint: split_u128(fingerprint),
                 shard,
                 is_used: true.into(),
             });
         }
     }
 
-    fn recall(&mut self, sent: &[u8], data: &SeriesData<'_>) -> bool {
-        let Some((fingerprint, shard)) = self.find(self.key(sent)) else { return false };
-        let labels = (self.naming == Naming::ByLabels).then_some(sent);
-        self.router.place_known(fingerprint, shard, labels, data)
+    fn try_push_cached(&mut self, wire_labels: &[u8], data: &SeriesData<'_>) -> bool {
+        let Some((fingerprint, shard)) = self.find(self.key(wire_labels)) else { return false };
+        let labels = (self.key_mode == SeriesKeyMode::ByLabels).then_some(wire_labels);
+        self.router.add_cached_series(fingerprint, shard, labels, data)
     }
 
-    fn sides(&mut self, follow: bool) {
-        self.router.sides(follow);
+    fn set_auxiliary(&mut self, is_auxiliary: bool) {
+        self.router.set_auxiliary(is_auxiliary);
     }
 
-    fn metadata(&mut self, family: String, metadata: MetricMetadata) {
-        self.router.metadata(family, metadata);
+    fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {
+        self.router.push_metadata(family, metadata);
     }
 
-    fn rejected(&mut self) -> &mut Rejected {
+    fn rejected(&mut self) -> &mut Rejections {
         self.router.rejected()
     }
 }
@@ -259,25 +263,29 @@ mod tests {
     use crate::TenantLimits;
     use crate::decode::oracle::{any_series, in_both_versions};
     use crate::decode::tests::pb;
-    use crate::decode::{Allowance, remote_write, remote_write_v2};
-    use crate::route::Routed;
+    use crate::decode::{DecodeBudget, remote_write, remote_write_v2};
+    use crate::route::RoutedRequest;
 
-    fn routed(memory: &LabelCache, tenant: &Tenant, request: &pb::WriteRequest) -> Routed {
+    fn route_v1(cache: &LabelCache, tenant: &Tenant, request: &pb::WriteRequest) -> RoutedRequest {
         let bytes = request.encode_to_vec();
-        decoded(memory, tenant, |sink| {
-            remote_write::decode(&bytes, &mut Allowance::new(1 << 20), sink).unwrap()
+        route_with(cache, tenant, |sink| {
+            remote_write::decode(&bytes, &mut DecodeBudget::new(1 << 20), sink).unwrap()
         })
     }
 
-    fn routed_v2(memory: &LabelCache, request: &pb::Request) -> Routed {
+    fn route_v2(cache: &LabelCache, request: &pb::WriteRequestV2) -> RoutedRequest {
         let bytes = request.encode_to_vec();
-        let allowance = &mut Allowance::new(1 << 20);
-        decoded(memory, &Tenant::default(), |sink| remote_write_v2::decode(&bytes, allowance, sink).unwrap())
+        let budget = &mut DecodeBudget::new(1 << 20);
+        route_with(cache, &Tenant::default(), |sink| remote_write_v2::decode(&bytes, budget, sink).unwrap())
     }
 
-    fn decoded(memory: &LabelCache, tenant: &Tenant, decode: impl FnOnce(&mut Recalling<'_>)) -> Routed {
-        let mut router = Router::new(tenant.clone(), 8, limits(), 1 << 10);
-        memory.with(tenant, Naming::ByLabels, &mut router, decode);
+    fn route_with(
+        cache: &LabelCache,
+        tenant: &Tenant,
+        decode: impl FnOnce(&mut CachingRouter<'_>),
+    ) -> RoutedRequest {
+        let mut router = ShardRouter::new(tenant.clone(), 8, limits(), 1 << 10);
+        cache.with_sink(tenant, SeriesKeyMode::ByLabels, &mut router, decode);
         router.finish()
     }
 
@@ -285,101 +293,101 @@ mod tests {
         TenantLimits { max_label_value_bytes: ByteSize::new(127), ..TenantLimits::default() }
     }
 
-    type Content = Vec<(ShardId, Labels, Vec<(i64, i64, bool)>)>;
+    type RoutedSeries = Vec<(ShardId, Labels, Vec<(i64, i64, bool)>)>;
 
-    fn content(routed: &Routed) -> Content {
-        let of_sample = |sample: &Sample| {
-            let is_float = matches!(sample.value, tricord_model::Value::Float(_));
+    fn routed_series(routed: &RoutedRequest) -> RoutedSeries {
+        let summarize = |sample: &Sample| {
+            let is_float = matches!(sample.value, tricord_model::SampleValue::Float(_));
             (sample.t_ms, sample.start_ms, is_float)
         };
-        let mut all = Vec::new();
-        for piece in routed.rounds.iter().flatten() {
-            for series in Batch::decode(&piece.batch).unwrap().series {
-                let samples = series.samples.iter().map(of_sample).collect();
-                all.push((piece.shard, series.labels, samples));
+        let mut result = Vec::new();
+        for shard_batch in routed.rounds.iter().flatten() {
+            for series in Batch::decode(&shard_batch.batch).unwrap().series {
+                let samples = series.samples.iter().map(summarize).collect();
+                result.push((shard_batch.shard, series.labels, samples));
             }
         }
-        all
+        result
     }
 
     proptest! {
         /// A repeated request is routed identically, whether all, some or none of its labels are cached.
         #[test]
-        fn memory_changes_nothing(timeseries in prop::collection::vec(any_series(), 0..8), max in 1usize..9) {
+        fn cache_does_not_change_routing(timeseries in prop::collection::vec(any_series(), 0..8), max_entries in 1usize..9) {
             let request = pb::WriteRequest { timeseries, metadata: vec![] };
-            let fresh = routed(&LabelCache::default(), &Tenant::default(), &request);
-            let memory = LabelCache { max, ..LabelCache::default() };
+            let fresh = route_v1(&LabelCache::default(), &Tenant::default(), &request);
+            let cache = LabelCache { max_entries, ..LabelCache::default() };
             for _ in 0..4 {
-                let again = routed(&memory, &Tenant::default(), &request);
-                prop_assert_eq!(content(&again), content(&fresh));
+                let again = route_v1(&cache, &Tenant::default(), &request);
+                prop_assert_eq!(routed_series(&again), routed_series(&fresh));
                 prop_assert_eq!(again.items, fresh.items);
                 prop_assert_eq!(&again.invalid, &fresh.invalid);
-                prop_assert_eq!(&again.misshapen, &fresh.misshapen);
-                prop_assert!(memory.seen.read().list.len() <= max);
+                prop_assert_eq!(&again.over_limit, &fresh.over_limit);
+                prop_assert!(cache.table.read().entries.len() <= max_entries);
             }
         }
 
         /// Routing by fingerprint sends the same series to the same shards in the same order.
         #[test]
-        fn fingerprints_stand_for_labels(timeseries in prop::collection::vec(any_series(), 0..8)) {
+        fn fingerprints_route_like_labels(timeseries in prop::collection::vec(any_series(), 0..8)) {
             let request = pb::WriteRequest { timeseries, metadata: vec![] };
             let bytes = request.encode_to_vec();
-            let memory = LabelCache::default();
-            let named = routed(&memory, &Tenant::default(), &request);
-            let mut router = Router::new(Tenant::default(), 8, limits(), 1 << 10);
-            memory.with(&Tenant::default(), Naming::ByFingerprint, &mut router, |sink| {
-                remote_write::decode(&bytes, &mut Allowance::new(1 << 20), sink).unwrap();
+            let cache = LabelCache::default();
+            let by_labels = route_v1(&cache, &Tenant::default(), &request);
+            let mut router = ShardRouter::new(Tenant::default(), 8, limits(), 1 << 10);
+            cache.with_sink(&Tenant::default(), SeriesKeyMode::ByFingerprint, &mut router, |sink| {
+                remote_write::decode(&bytes, &mut DecodeBudget::new(1 << 20), sink).unwrap();
             });
-            let known = router.finish();
-            prop_assert_eq!(known.items, named.items);
-            let prints = |routed: &Routed| -> Vec<_> {
-                let pieces = routed.rounds.iter().flatten();
-                let of = |piece: &crate::route::Piece| {
-                    let series = BatchView::read(&piece.batch).unwrap().series;
-                    let one = |one: &SeriesView<'_>| (piece.shard, one.fingerprint, one.samples().len());
-                    series.iter().map(one).collect::<Vec<_>>()
+            let by_fingerprint = router.finish();
+            prop_assert_eq!(by_fingerprint.items, by_labels.items);
+            let fingerprints = |routed: &RoutedRequest| -> Vec<_> {
+                let batches = routed.rounds.iter().flatten();
+                let of_batch = |shard_batch: &crate::route::ShardBatch| {
+                    let series = BatchView::read(&shard_batch.batch).unwrap().series;
+                    let summarize = |view: &SeriesView<'_>| (shard_batch.shard, view.fingerprint, view.samples().len());
+                    series.iter().map(summarize).collect::<Vec<_>>()
                 };
-                pieces.flat_map(of).collect()
+                batches.flat_map(of_batch).collect()
             };
-            prop_assert_eq!(prints(&known), prints(&named));
-            prop_assert!(known.bytes() <= named.bytes());
+            prop_assert_eq!(fingerprints(&by_fingerprint), fingerprints(&by_labels));
+            prop_assert!(by_fingerprint.bytes() <= by_labels.bytes());
         }
 
         /// Entries cached by one remote write version are valid for the other.
         #[test]
-        fn versions_share_what_is_remembered(timeseries in prop::collection::vec(any_series(), 0..8), max in 1usize..9) {
-            let (of_one, of_two) = in_both_versions(timeseries);
-            let fresh = routed_v2(&LabelCache::default(), &of_two);
-            let memory = LabelCache { max, ..LabelCache::default() };
+        fn v1_and_v2_share_cache_entries(timeseries in prop::collection::vec(any_series(), 0..8), max_entries in 1usize..9) {
+            let (v1_request, v2_request) = in_both_versions(timeseries);
+            let fresh = route_v2(&LabelCache::default(), &v2_request);
+            let cache = LabelCache { max_entries, ..LabelCache::default() };
             for _ in 0..2 {
-                let again = routed_v2(&memory, &of_two);
-                prop_assert_eq!(content(&again), content(&fresh));
-                prop_assert_eq!((again.items, &again.invalid, &again.misshapen), (fresh.items, &fresh.invalid, &fresh.misshapen));
-                prop_assert_eq!(content(&routed(&memory, &Tenant::default(), &of_one)), content(&fresh));
+                let again = route_v2(&cache, &v2_request);
+                prop_assert_eq!(routed_series(&again), routed_series(&fresh));
+                prop_assert_eq!((again.items, &again.invalid, &again.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
+                prop_assert_eq!(routed_series(&route_v1(&cache, &Tenant::default(), &v1_request)), routed_series(&fresh));
             }
         }
     }
 
     #[test]
-    fn tenants_share_nothing_and_what_is_not_sent_is_forgotten() {
+    fn isolates_tenants_and_evicts_unused_entries() {
         let label = |name: &str, value: &str| pb::Label { name: name.into(), value: value.into() };
         let labels = vec![label("__name__", "up"), label("instance", "i"), label("job", "j")];
         let samples = vec![pb::Sample { value: 1.0, timestamp: 5, start_timestamp: 0 }];
         let series = pb::TimeSeries { labels, samples, ..Default::default() };
         let request = pb::WriteRequest { timeseries: vec![series], metadata: vec![] };
-        let memory = LabelCache::default();
+        let cache = LabelCache::default();
         for tenant in ["a", "b", "c", "d", "a"] {
             let tenant = Tenant::new(tenant).unwrap();
-            let fresh = content(&routed(&LabelCache::default(), &tenant, &request));
-            assert_eq!(content(&routed(&memory, &tenant, &request)), fresh);
+            let fresh = routed_series(&route_v1(&LabelCache::default(), &tenant, &request));
+            assert_eq!(routed_series(&route_v1(&cache, &tenant, &request)), fresh);
         }
-        assert_eq!(memory.seen.read().list.len(), 4);
+        assert_eq!(cache.table.read().entries.len(), 4);
         let tenant = Tenant::new("c").unwrap();
-        let fresh = content(&routed(&LabelCache::default(), &tenant, &request));
-        for left in [4, 1, 1] {
-            memory.seen.write().sweep(Instant::now(), memory.max);
-            assert_eq!(memory.seen.read().list.len(), left);
-            assert_eq!(content(&routed(&memory, &tenant, &request)), fresh);
+        let fresh = routed_series(&route_v1(&LabelCache::default(), &tenant, &request));
+        for remaining in [4, 1, 1] {
+            cache.table.write().sweep(Instant::now(), cache.max_entries);
+            assert_eq!(cache.table.read().entries.len(), remaining);
+            assert_eq!(routed_series(&route_v1(&cache, &tenant, &request)), fresh);
         }
     }
 }

@@ -36,14 +36,14 @@ pub mod translate;
 mod usage;
 mod utc_offset;
 
-pub use config::{Config, Limits, TenantLimits};
-pub use decode::Decoded;
+pub use config::{Config, LimitsConfig, TenantLimits};
+pub use decode::DecodedRequest;
 pub use error::Error;
-pub use ingester::{Deps, Ingester};
-pub use log_rules::{KeySource, LogRules, Tried};
-pub use outcome::{Outcome, Rejected, Written};
+pub use ingester::{Ingester, IngesterDeps};
+pub use log_rules::{DryRunRecord, KeySource, LogRules};
+pub use outcome::{Rejections, WriteOutcome, WrittenCounts};
 #[doc(hidden)]
 pub use receive::split_messages;
-pub use receive::{SyslogAddress, SyslogListener, grpc_routes, is_for_writes, not_found, router};
-pub use server::{Listeners, run};
+pub use receive::{SyslogAddress, SyslogListener, grpc_routes, is_write_path, not_found, router};
+pub use server::{IngesterListeners, run};
 pub use utc_offset::UtcOffset;

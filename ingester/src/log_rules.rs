@@ -18,24 +18,24 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tricord_model::Tenant;
 
-use self::apply::{Action, Step};
-use self::file::File;
+use self::apply::{RuleAction, RuleStep};
+use self::file::RuleFile;
 use self::mask::HashKey;
 use crate::error::Error;
 
-pub(crate) use apply::Ruled;
+pub(crate) use apply::RuleSink;
 pub use file::KeySource;
-pub use trial::Tried;
+pub use trial::DryRunRecord;
 
 /// Maximum number of rules in a file.
 const MAX_RULES: usize = 250;
 
 /// The compiled rules of a rule file, in evaluation order.
 pub struct LogRules {
-    steps: Vec<Step>,
+    steps: Vec<RuleStep>,
     /// Idle copies of `steps`, reused by later requests because a regex with a warm cache is several times
     /// faster than a new one.
-    spare: Mutex<Vec<Vec<Step>>>,
+    step_pool: Mutex<Vec<Vec<RuleStep>>>,
 }
 
 impl std::fmt::Debug for LogRules {
@@ -50,7 +50,7 @@ impl LogRules {
     /// # Errors
     /// [`Error::Invalid`] if the file cannot be parsed.
     pub fn key_source(text: &str) -> Result<Option<KeySource>, Error> {
-        File::parse(text).map(|file| file.hash_key).map_err(Error::Invalid)
+        RuleFile::parse(text).map(|file| file.hash_key).map_err(Error::Invalid)
     }
 
     /// Compiles the text of a rule file. `key` is the hash key, read from the location that
@@ -59,29 +59,30 @@ impl LogRules {
     /// # Errors
     /// [`Error::Invalid`] if the file, the key or a rule is invalid. The message names the invalid rule.
     pub fn new(text: &str, key: Option<&[u8]>) -> Result<Self, Error> {
-        let file = File::parse(text).map_err(Error::Invalid)?;
+        let file = RuleFile::parse(text).map_err(Error::Invalid)?;
         let key = key.map(HashKey::new).transpose().map_err(Error::Invalid)?;
         if file.rules.len() > MAX_RULES {
-            let reason = format!("there are {} rules, {MAX_RULES} are allowed", file.rules.len());
+            let reason =
+                format!("file has {} rules, which exceeds the limit of {MAX_RULES}", file.rules.len());
             return Err(Error::Invalid(reason));
         }
-        let mut steps: Vec<Step> = Vec::with_capacity(file.rules.len());
-        for (at, written) in file.rules.into_iter().enumerate() {
-            let name = file::name(at, &written);
+        let mut steps: Vec<RuleStep> = Vec::with_capacity(file.rules.len());
+        for (index, config) in file.rules.into_iter().enumerate() {
+            let name = file::describe_rule(index, &config);
             let invalid = |reason: String| {
-                let (index, message) = (at.to_string(), format!("{name}: {reason}"));
+                let (index, message) = (index.to_string(), format!("{name}: {reason}"));
                 Error::Invalid(
                     tricord_yaml::Error::at_path(text, ["rules", index.as_str()], message).to_string(),
                 )
             };
-            let step = file::rule(written).and_then(|rule| Step::new(rule, key.as_ref()));
+            let step = file::parse_rule(config).and_then(|rule| RuleStep::new(rule, key.as_ref()));
             let step = step.map_err(invalid)?;
-            if steps.iter().any(|other| other.rule.name == step.rule.name) {
+            if steps.iter().any(|earlier| earlier.rule.name == step.rule.name) {
                 return Err(invalid("an earlier rule has the same name".to_owned()));
             }
             steps.push(step);
         }
-        Ok(Self { steps, spare: Mutex::default() })
+        Ok(Self { steps, step_pool: Mutex::default() })
     }
 
     /// Returns each rule's name and the number of records that it has dropped or changed.
@@ -91,18 +92,18 @@ impl LogRules {
 
     /// Replaces each rule's counter with the counter that `make_counter` returns for the rule's name and
     /// result label.
-    pub(crate) fn count_in(&mut self, counter: impl Fn(&str, &'static str) -> Counter) {
+    pub(crate) fn register_counters(&mut self, make_counter: impl Fn(&str, &'static str) -> Counter) {
         for step in &mut self.steps {
             if let Some(rule) = Arc::get_mut(&mut step.rule) {
-                let drops = matches!(rule.action, Action::Drop | Action::Keep(_));
-                rule.records = counter(&rule.name, if drops { "dropped" } else { "changed" });
+                let is_drop_rule = matches!(rule.action, RuleAction::Drop | RuleAction::Keep(_));
+                rule.records = make_counter(&rule.name, if is_drop_rule { "dropped" } else { "changed" });
             }
         }
     }
 
     /// Returns whether any rule applies to the tenant.
-    pub(crate) fn concern(&self, tenant: &Tenant) -> bool {
-        self.steps.iter().any(|step| step.rule.concerns(tenant))
+    pub(crate) fn applies_to(&self, tenant: &Tenant) -> bool {
+        self.steps.iter().any(|step| step.rule.applies_to(tenant))
     }
 }
 

@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::{Metrics as Registry, latency_histogram, size_histogram};
 
-use crate::outcome::{Rejected, Written};
+use crate::outcome::{Rejections, WrittenCounts};
 
 /// The `protocol` label.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -17,7 +17,7 @@ pub(crate) struct ProtocolLabel {
 
 /// Labels for a request's protocol and response code.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct RequestLabel {
+pub(crate) struct RequestLabels {
     pub(crate) protocol: &'static str,
     /// HTTP status or gRPC code.
     pub(crate) code: String,
@@ -25,48 +25,48 @@ pub(crate) struct RequestLabel {
 
 /// Labels for the signal and reason of a rejection.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct RejectedLabel {
+pub(crate) struct RejectionLabels {
     pub(crate) signal: &'static str,
     pub(crate) reason: &'static str,
 }
 
 /// Labels for a log rule's name and its result, which is `dropped` or `changed`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct LogRuleLabel {
+pub(crate) struct LogRuleLabels {
     pub(crate) rule: String,
     pub(crate) result: &'static str,
 }
 
 /// The `kind` label of an error.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct KindLabel {
+pub(crate) struct ErrorKindLabel {
     pub(crate) kind: &'static str,
 }
 
-type Histograms = Family<ProtocolLabel, Histogram, fn() -> Histogram>;
+type ProtocolHistograms = Family<ProtocolLabel, Histogram, fn() -> Histogram>;
 
 /// The ingester's metrics. Clones update the same values.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct IngesterMetrics {
     samples: Family<ProtocolLabel, Counter>,
     exemplars: Family<ProtocolLabel, Counter>,
     spans: Family<ProtocolLabel, Counter>,
     records: Family<ProtocolLabel, Counter>,
     pub(crate) spread_records: Counter,
-    rejected: Family<RejectedLabel, Counter>,
-    log_rules: Family<LogRuleLabel, Counter>,
-    pub(crate) requests: Family<RequestLabel, Counter>,
-    pub(crate) durations: Histograms,
-    pub(crate) body_bytes: Histograms,
+    rejected: Family<RejectionLabels, Counter>,
+    log_rules: Family<LogRuleLabels, Counter>,
+    pub(crate) requests: Family<RequestLabels, Counter>,
+    pub(crate) durations: ProtocolHistograms,
+    pub(crate) body_bytes: ProtocolHistograms,
     pub(crate) in_flight_bytes: Gauge,
     pub(crate) in_flight_requests: Gauge,
     pub(crate) node_in_flight_bytes: Gauge,
     pub(crate) cached_label_sets: Gauge,
-    pub(crate) retries: Family<KindLabel, Counter>,
-    pub(crate) failures: Family<KindLabel, Counter>,
+    pub(crate) retries: Family<ErrorKindLabel, Counter>,
+    pub(crate) failures: Family<ErrorKindLabel, Counter>,
 }
 
-impl Metrics {
+impl IngesterMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
         Self {
             samples: registry
@@ -76,11 +76,12 @@ impl Metrics {
             records: registry.family("tricord_ingester_log_records_total", "Log records acknowledged"),
             spread_records: registry.counter(
                 "tricord_ingester_spread_log_records_total",
-                "Log records of heavy streams that went to another shard than their stream's own",
+                "Log records of high-volume streams that were routed to a shard other than the stream's \
+                 home shard",
             ),
             rejected: registry.family(
                 "tricord_ingester_rejected_total",
-                "Samples, exemplars, spans and log records refused for good",
+                "Samples, exemplars, spans and log records rejected permanently",
             ),
             log_rules: registry.family(
                 "tricord_ingester_log_rule_records_total",
@@ -90,31 +91,31 @@ impl Metrics {
                 .family("tricord_ingester_requests_total", "Write requests by HTTP status or gRPC code"),
             durations: registry.family_with(
                 "tricord_ingester_request_duration_seconds",
-                "Time from a write's arrival to its answer",
+                "Time from the arrival of a write request to its response",
                 latency_histogram,
             ),
             body_bytes: registry.family_with(
                 "tricord_ingester_body_bytes",
-                "Size of decompressed bodies",
+                "Size of decompressed request bodies",
                 size_histogram,
             ),
             in_flight_bytes: registry
                 .gauge("tricord_ingester_in_flight_bytes", "Memory reserved for writes in flight"),
             in_flight_requests: registry.gauge("tricord_ingester_in_flight_requests", "Writes in flight"),
             node_in_flight_bytes: registry
-                .gauge("tricord_ingester_forward_in_flight_bytes", "Bytes under way to data nodes"),
-            cached_label_sets: registry.gauge(
-                "tricord_ingester_cached_label_sets",
-                "Label sets that are not parsed when they come again",
-            ),
+                .gauge("tricord_ingester_forward_in_flight_bytes", "Bytes in flight to data nodes"),
+            cached_label_sets: registry
+                .gauge("tricord_ingester_cached_label_sets", "Label sets in the label cache"),
             retries: registry
-                .family("tricord_ingester_retries_total", "Shard writes tried again, by kind of failure"),
-            failures: registry
-                .family("tricord_ingester_shard_failures_total", "Shard writes given up, by kind of failure"),
+                .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind"),
+            failures: registry.family(
+                "tricord_ingester_shard_failures_total",
+                "Shard writes that failed and were not retried again, by error kind",
+            ),
         }
     }
 
-    pub(crate) fn written(&self, protocol: &'static str, written: &Written) {
+    pub(crate) fn record_written(&self, protocol: &'static str, written: &WrittenCounts) {
         let label = ProtocolLabel { protocol };
         let samples = written.samples + written.histograms;
         let counts = [
@@ -132,11 +133,11 @@ impl Metrics {
     }
 
     /// Returns the counter for a log rule.
-    pub(crate) fn log_rule(&self, rule: &str, result: &'static str) -> Counter {
-        self.log_rules.get_or_create(&LogRuleLabel { rule: rule.to_owned(), result }).clone()
+    pub(crate) fn log_rule_counter(&self, rule: &str, result: &'static str) -> Counter {
+        self.log_rules.get_or_create(&LogRuleLabels { rule: rule.to_owned(), result }).clone()
     }
 
-    pub(crate) fn rejected(&self, reason: &'static str, rejected: &Rejected) {
+    pub(crate) fn record_rejected(&self, reason: &'static str, rejected: &Rejections) {
         let counts = [
             ("samples", rejected.samples),
             ("exemplars", rejected.exemplars),
@@ -144,7 +145,7 @@ impl Metrics {
             ("log_records", rejected.records),
         ];
         for (signal, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-            self.rejected.get_or_create(&RejectedLabel { signal, reason }).inc_by(count);
+            self.rejected.get_or_create(&RejectionLabels { signal, reason }).inc_by(count);
         }
     }
 }

@@ -9,16 +9,16 @@ const MAX_REASON_CHARS: usize = 400;
 
 /// The result of an acknowledged write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct WriteOutcome {
     /// Data that is now durable.
-    pub written: Written,
+    pub written: WrittenCounts,
     /// Data that the ingester or a shard rejected permanently.
-    pub rejected: Rejected,
+    pub rejected: Rejections,
 }
 
 /// Counts of the data that the shards acknowledged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct WrittenCounts {
     /// Float samples.
     pub samples: u64,
     /// Native histogram samples.
@@ -31,7 +31,7 @@ pub struct Written {
     pub records: u64,
 }
 
-impl Written {
+impl WrittenCounts {
     /// Returns the total number of samples, spans and log records.
     pub(crate) fn items(self) -> u64 {
         self.samples + self.histograms + self.spans + self.records
@@ -40,7 +40,7 @@ impl Written {
 
 /// Counts of permanently rejected data, with the first reasons.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rejected {
+pub struct Rejections {
     /// Samples (floats and histograms), or data points of an OTLP request.
     pub samples: u64,
     /// Exemplars.
@@ -58,9 +58,9 @@ pub struct Rejected {
     pub accepted_logs: Option<RangeInclusive<i64>>,
 }
 
-impl Rejected {
+impl Rejections {
     /// Records a reason, unless it is a duplicate or the list is full.
-    pub fn reason(&mut self, reason: impl Into<String>) {
+    pub fn add_reason(&mut self, reason: impl Into<String>) {
         if self.reasons.len() < MAX_REASONS {
             let mut reason = reason.into();
             // Label values can be long, and clients log the response.
@@ -83,13 +83,13 @@ impl Rejected {
     /// Returns whether nothing was rejected.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        !self.fails() && self.exemplars == 0 && self.reasons.is_empty()
+        !self.is_failure() && self.exemplars == 0 && self.reasons.is_empty()
     }
 
     /// Returns whether the response must report a full or partial failure. Rejected exemplars and metadata do
     /// not fail a write.
     #[must_use]
-    pub fn fails(&self) -> bool {
+    pub fn is_failure(&self) -> bool {
         self.samples > 0 || self.spans > 0 || self.records > 0 || self.series > 0
     }
 
@@ -100,7 +100,7 @@ impl Rejected {
         self.spans += other.spans;
         self.records += other.records;
         self.series += other.series;
-        other.reasons.into_iter().for_each(|reason| self.reason(reason));
+        other.reasons.into_iter().for_each(|reason| self.add_reason(reason));
         // Data node clocks differ, so only the intersection of the ranges is certain to have been accepted.
         self.accepted_logs = match (self.accepted_logs.take(), other.accepted_logs) {
             (Some(a), Some(b)) => Some(*a.start().max(b.start())..=*a.end().min(b.end())),

@@ -13,47 +13,48 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_model::{
-    BatchWriter, Exemplar, MetricMetadata, Sample, SeriesData, ShardId, SpanRecord, Tenant, Value,
+    BatchWriter, Exemplar, MetricMetadata, Sample, SampleValue, SeriesData, ShardId, SpanRecord, Tenant,
 };
-use tricord_routing::Sharder;
+use tricord_routing::ShardResolver;
 
 use crate::config::TenantLimits;
-use crate::decode::{Decoded, Sink};
-use crate::limits::misshapen;
+use crate::decode::{DecodedRequest, SeriesSink};
+use crate::limits::check_series_limits;
 use crate::log_rules::LogRules;
-use crate::outcome::Rejected;
-use spread::Spreading;
+use crate::outcome::Rejections;
+use spread::RequestSpreader;
 
 pub(crate) use identity::RecordIdentity;
 
 /// Approximate maximum size of an encoded batch. The RPC message size limit is many times larger.
-const PIECE_BYTES: usize = 4 << 20;
+const TARGET_BATCH_BYTES: usize = 4 << 20;
 /// A shard's batch buffer starts with a fraction of the request size as its capacity, clamped to this minimum
 /// and the maximum below.
-const MIN_PART_BYTES: usize = 1 << 10;
-const MAX_PART_BYTES: usize = 64 << 10;
+const MIN_INITIAL_CAPACITY_BYTES: usize = 1 << 10;
+const MAX_INITIAL_CAPACITY_BYTES: usize = 64 << 10;
 
 /// An encoded batch for one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Piece {
+pub struct ShardBatch {
     /// The destination shard.
     pub shard: ShardId,
     /// The output of a [`BatchWriter`].
     pub batch: Bytes,
     /// Sorted indexes of the auxiliary series, such as histogram buckets, whose samples do not count as data
-    /// points. See [`Sink::sides`].
-    pub(crate) sides: Vec<u32>,
+    /// points. See [`SeriesSink::set_auxiliary`].
+    pub(crate) auxiliary_series: Vec<u32>,
     /// Number of log records.
     pub(crate) records: u64,
     /// Number of series.
     pub(crate) series: u32,
 }
 
-impl Piece {
+impl ShardBatch {
     /// Counts the rejected samples that belong to auxiliary series. `series_indexes` has the series index of
     /// each rejected sample.
-    pub(crate) fn refused_sides(&self, refused: &[u32]) -> u64 {
-        refused.iter().filter(|place| self.sides.binary_search(place).is_ok()).count() as u64
+    pub(crate) fn count_auxiliary(&self, series_indexes: &[u32]) -> u64 {
+        series_indexes.iter().filter(|index| self.auxiliary_series.binary_search(index).is_ok()).count()
+            as u64
     }
 }
 
@@ -61,13 +62,13 @@ impl Piece {
 ///
 /// Rounds are sent sequentially, so that each shard receives its data in the client's order. Delta samples
 /// depend on this order.
-pub type Rounds = Vec<Vec<Piece>>;
+pub type BatchRounds = Vec<Vec<ShardBatch>>;
 
 /// A request that has been split by shard and is ready to forward.
 #[derive(Debug, Default)]
-pub struct Routed {
+pub struct RoutedRequest {
     /// The batches to send.
-    pub rounds: Rounds,
+    pub rounds: BatchRounds,
     /// Total number of samples, spans and log records in the batches.
     pub items: u64,
     /// Number of spans.
@@ -75,104 +76,105 @@ pub struct Routed {
     /// Number of log records.
     pub records: u64,
     /// Data rejected as invalid.
-    pub invalid: Rejected,
+    pub invalid: Rejections,
     /// Data rejected because it exceeds a label limit or the record size limit.
-    pub misshapen: Rejected,
+    pub over_limit: Rejections,
     /// The tenant's limits at the time of routing, which also apply to forwarding.
     pub(crate) limits: TenantLimits,
 }
 
-impl Routed {
+impl RoutedRequest {
     /// Returns the total size of all batches in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.rounds.iter().flatten().map(|piece| piece.batch.len()).sum()
+        self.rounds.iter().flatten().map(|shard_batch| shard_batch.batch.len()).sum()
     }
 }
 
 /// Encodes the series, spans and log records of one request into per-shard batches.
 #[derive(Debug)]
-pub struct Router {
-    sharder: Sharder,
+pub struct ShardRouter {
+    sharder: ShardResolver,
     limits: TenantLimits,
-    part_bytes: usize,
-    parts: Vec<Part>,
-    by_shard: BTreeMap<ShardId, usize>,
+    initial_capacity_bytes: usize,
+    builders: Vec<ShardBatchBuilder>,
+    builder_by_shard: BTreeMap<ShardId, usize>,
     /// Index of the most recently used builder. Consecutive series usually belong to the same shard.
-    last: usize,
+    last_builder: usize,
     /// Whether the next series is auxiliary, so that its samples do not count as data points.
-    is_side: bool,
+    is_auxiliary: bool,
     metadata: Vec<(String, MetricMetadata)>,
-    chunks: logs::Chunks,
+    chunks: logs::ChunkBuilders,
     /// Set if high-volume log streams are spread over several shards.
-    spreading: Option<Spreading>,
+    spreader: Option<RequestSpreader>,
     /// The rules to apply to log records before routing. `None` if no rule applies to the tenant.
     log_rules: Option<(Arc<LogRules>, Tenant)>,
-    routed: Routed,
+    routed: RoutedRequest,
 }
 
 /// The batch that is currently being written for a shard.
 #[derive(Debug)]
-struct Part {
+struct ShardBatchBuilder {
     shard: ShardId,
     batch: BatchWriter,
     /// Number of series in the batch.
     series: u32,
-    sides: Vec<u32>,
+    auxiliary_series: Vec<u32>,
     records: u64,
     /// Number of this shard's finished batches, which is also the round of the current batch.
-    closed: usize,
+    finished_batches: usize,
 }
 
-impl Part {
+impl ShardBatchBuilder {
     /// Finishes the current batch and resets the builder.
-    fn take(&mut self) -> Piece {
-        Piece {
+    fn take_batch(&mut self) -> ShardBatch {
+        ShardBatch {
             shard: self.shard,
             batch: std::mem::take(&mut self.batch).finish().into(),
-            sides: std::mem::take(&mut self.sides),
+            auxiliary_series: std::mem::take(&mut self.auxiliary_series),
             records: std::mem::take(&mut self.records),
             series: std::mem::take(&mut self.series),
         }
     }
 }
 
-impl Router {
+impl ShardRouter {
     /// Creates a router for a tenant's request. `shards` is the cluster's shard count, and `bytes` is the
     /// estimated encoded size of the request.
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32, limits: TenantLimits, bytes: usize) -> Self {
         Self {
-            sharder: Sharder::new(tenant, shards),
+            sharder: ShardResolver::new(tenant, shards),
             limits,
-            part_bytes: (bytes / 16).clamp(MIN_PART_BYTES, MAX_PART_BYTES),
-            parts: Vec::new(),
-            by_shard: BTreeMap::new(),
-            last: 0,
-            is_side: false,
+            initial_capacity_bytes: (bytes / 16)
+                .clamp(MIN_INITIAL_CAPACITY_BYTES, MAX_INITIAL_CAPACITY_BYTES),
+            builders: Vec::new(),
+            builder_by_shard: BTreeMap::new(),
+            last_builder: 0,
+            is_auxiliary: false,
             metadata: Vec::new(),
-            chunks: logs::Chunks::default(),
-            spreading: None,
+            chunks: logs::ChunkBuilders::default(),
+            spreader: None,
             log_rules: None,
-            routed: Routed::default(),
+            routed: RoutedRequest::default(),
         }
     }
 
     /// Enables spreading of high-volume log streams if `spreader` is set.
-    pub(crate) fn spreading(self, spreading: Option<Spreading>) -> Self {
-        Self { spreading, ..self }
+    pub(crate) fn with_spreader(self, spreader: Option<RequestSpreader>) -> Self {
+        Self { spreader, ..self }
     }
 
     /// Applies `rules` to log records before routing, if any rule applies to `tenant`.
     #[must_use]
     pub(crate) fn with_log_rules(mut self, rules: Option<Arc<LogRules>>, tenant: &Tenant) -> Self {
-        self.log_rules = rules.filter(|rules| rules.concern(tenant)).map(|rules| (rules, tenant.clone()));
+        self.log_rules = rules.filter(|rules| rules.applies_to(tenant)).map(|rules| (rules, tenant.clone()));
         self
     }
 
     /// Adds a request that was fully decoded in memory.
-    pub fn take(&mut self, decoded: Decoded) {
-        let Decoded { batch, rejected } = decoded;
+    pub fn add_decoded(&mut self, decoded: DecodedRequest) {
+        let DecodedRequest { batch, rejected } = decoded;
         self.routed.invalid.add(rejected);
         let mut pairs = Vec::new();
         for series in &batch.series {
@@ -180,70 +182,77 @@ impl Router {
                 SeriesData { samples: &series.samples, exemplars: &series.exemplars, delta: series.delta };
             pairs.clear();
             pairs.extend(series.labels.iter());
-            self.place(&pairs, &data);
+            self.add_series(&pairs, &data);
         }
         self.metadata.extend(batch.metadata);
-        self.spans(&batch.spans);
+        self.add_spans(&batch.spans);
     }
 
-    fn spans(&mut self, spans: &[SpanRecord]) {
+    fn add_spans(&mut self, spans: &[SpanRecord]) {
         self.routed.items += spans.len() as u64;
         self.routed.spans += spans.len() as u64;
-        self.receipts(spans);
+        self.add_receipts(spans);
         let shards = spans.iter().map(|span| self.sharder.trace(&span.trace_id));
         let mut order: Vec<(ShardId, u32)> = shards.zip(0..).collect();
         order.sort_unstable();
-        for of in order.chunk_by(|(a, _), (b, _)| a == b) {
-            let (shard, mut bytes) = (of[0].0, 0);
-            let mut waiting: Vec<&SpanRecord> = Vec::with_capacity(of.len());
-            for (_, at) in of {
-                let span = &spans[*at as usize];
+        for shard_spans in order.chunk_by(|(a, _), (b, _)| a == b) {
+            let (shard, mut bytes) = (shard_spans[0].0, 0);
+            let mut pending: Vec<&SpanRecord> = Vec::with_capacity(shard_spans.len());
+            for (_, index) in shard_spans {
+                let span = &spans[*index as usize];
                 // Spans share their encoded resource and scope, so this overestimates the size, which only
                 // makes batches smaller.
                 let size = span.span.len() + span.resource.len().min(4096) + span.scope.len().min(4096) + 64;
-                if bytes > 0 && bytes + size > PIECE_BYTES {
-                    self.part(shard, std::mem::take(&mut bytes)).spans(&waiting);
-                    waiting.clear();
+                if bytes > 0 && bytes + size > TARGET_BATCH_BYTES {
+                    self.writer_for(shard, std::mem::take(&mut bytes)).push_spans(&pending);
+                    pending.clear();
                 }
                 bytes += size;
-                waiting.push(span);
+                pending.push(span);
             }
-            self.part(shard, bytes).spans(&waiting);
+            self.writer_for(shard, bytes).push_spans(&pending);
         }
     }
 
     /// Returns a shard's batch writer, first starting a new batch if `additional_bytes` would not fit into
     /// the current one.
-    fn part(&mut self, shard: ShardId, more: usize) -> &mut BatchWriter {
-        if self.parts.get(self.last).is_none_or(|part| part.shard != shard) {
-            self.last = *self.by_shard.entry(shard).or_insert_with(|| {
-                let batch = BatchWriter::with_capacity(self.part_bytes);
-                self.parts.push(Part { shard, batch, series: 0, sides: Vec::new(), records: 0, closed: 0 });
-                self.parts.len() - 1
+    fn writer_for(&mut self, shard: ShardId, additional_bytes: usize) -> &mut BatchWriter {
+        if self.builders.get(self.last_builder).is_none_or(|builder| builder.shard != shard) {
+            self.last_builder = *self.builder_by_shard.entry(shard).or_insert_with(|| {
+                let batch = BatchWriter::with_capacity(self.initial_capacity_bytes);
+                self.builders.push(ShardBatchBuilder {
+                    shard,
+                    batch,
+                    series: 0,
+                    auxiliary_series: Vec::new(),
+                    records: 0,
+                    finished_batches: 0,
+                });
+                self.builders.len() - 1
             });
         }
-        let part = &mut self.parts[self.last];
-        if !part.batch.is_empty() && part.batch.len() + more > PIECE_BYTES {
-            let round = part.closed;
-            put(&mut self.routed.rounds, round, part.take());
-            part.closed = round + 1;
+        let builder = &mut self.builders[self.last_builder];
+        if !builder.batch.is_empty() && builder.batch.len() + additional_bytes > TARGET_BATCH_BYTES {
+            let round = builder.finished_batches;
+            push_to_round(&mut self.routed.rounds, round, builder.take_batch());
+            builder.finished_batches = round + 1;
         }
-        &mut part.batch
+        &mut builder.batch
     }
 
     /// Like [`Self::writer_for`], but also counts the series that the caller is about to write.
-    fn part_of_series(&mut self, shard: ShardId, more: usize) -> &mut BatchWriter {
-        self.part(shard, more);
-        let part = &mut self.parts[self.last];
-        if self.is_side {
-            part.sides.push(part.series);
+    fn writer_for_series(&mut self, shard: ShardId, additional_bytes: usize) -> &mut BatchWriter {
+        self.writer_for(shard, additional_bytes);
+        let builder = &mut self.builders[self.last_builder];
+        if self.is_auxiliary {
+            builder.auxiliary_series.push(builder.series);
         }
-        part.series += 1;
-        &mut part.batch
+        builder.series += 1;
+        &mut builder.batch
     }
 
     /// Splits a series over several batches and returns its label fingerprint.
-    fn giant(
+    fn add_oversized_series(
         &mut self,
         shard: ShardId,
         labels: &[(&str, &str)],
@@ -253,17 +262,17 @@ impl Router {
         let (mut rest, mut exemplars, mut fingerprint) = (data.samples, data.exemplars, 0);
         while !rest.is_empty() || !exemplars.is_empty() {
             let mut size = label_bytes + exemplar_bytes(exemplars);
-            let too_much = |sample: &Sample| {
+            let exceeds_target = |sample: &Sample| {
                 size += sample_bytes(sample);
-                size > PIECE_BYTES
+                size > TARGET_BATCH_BYTES
             };
             // Write at least one sample, even if it exceeds the target size.
-            let count = rest.iter().position(too_much).unwrap_or(rest.len()).max(1).min(rest.len());
-            let (samples, later) = rest.split_at(count);
+            let count = rest.iter().position(exceeds_target).unwrap_or(rest.len()).max(1).min(rest.len());
+            let (samples, remaining) = rest.split_at(count);
             fingerprint = self
-                .part_of_series(shard, PIECE_BYTES)
-                .series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
-            (rest, exemplars) = (later, &[]);
+                .writer_for_series(shard, TARGET_BATCH_BYTES)
+                .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
+            (rest, exemplars) = (remaining, &[]);
         }
         fingerprint
     }
@@ -271,57 +280,57 @@ impl Router {
     /// Returns the encoded size in bytes of the data added so far, excluding metric metadata.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let parts = self.parts.iter().map(|part| part.batch.len()).sum::<usize>();
-        self.routed.bytes() + parts + self.chunks.bytes()
+        let builder_bytes = self.builders.iter().map(|builder| builder.batch.len()).sum::<usize>();
+        self.routed.bytes() + builder_bytes + self.chunks.bytes()
     }
 
     /// Finishes all batches and returns the routed request.
     #[must_use]
-    pub fn finish(mut self) -> Routed {
+    pub fn finish(mut self) -> RoutedRequest {
         self.close_chunks();
         if !self.metadata.is_empty() {
             // Metadata can be stored on any shard, because queries merge it from all shards. Use a shard that
             // the request already writes to, which avoids an additional fsync.
-            let first = self.parts.first().map(|part| part.shard);
+            let first = self.builders.first().map(|builder| builder.shard);
             let shard = first.unwrap_or_else(|| self.sharder.series(&[]));
             for (family, metadata) in std::mem::take(&mut self.metadata) {
                 let size = family.len() + metadata.help.len() + metadata.unit.len() + 8;
-                self.part(shard, size).metadata(&family, &metadata);
+                self.writer_for(shard, size).push_metadata(&family, &metadata);
             }
         }
-        for mut part in self.parts {
-            put(&mut self.routed.rounds, part.closed, part.take());
+        for mut builder in self.builders {
+            push_to_round(&mut self.routed.rounds, builder.finished_batches, builder.take_batch());
         }
         for round in &mut self.routed.rounds {
-            round.sort_unstable_by_key(|piece| piece.shard);
+            round.sort_unstable_by_key(|shard_batch| shard_batch.shard);
         }
-        Routed { limits: self.limits, ..self.routed }
+        RoutedRequest { limits: self.limits, ..self.routed }
     }
 }
 
-impl Router {
+impl ShardRouter {
     /// Adds a series and returns its fingerprint and shard, or `None` if its labels exceed a limit.
-    pub(crate) fn place(
+    pub(crate) fn add_series(
         &mut self,
         labels: &[(&str, &str)],
         data: &SeriesData<'_>,
     ) -> Option<(u128, ShardId)> {
         tricord_runtime::fair_scheduler::maybe_yield();
-        if let Some(reason) = misshapen(labels, &self.limits) {
-            let rejected = &mut self.routed.misshapen;
-            rejected.samples += if self.is_side { 0 } else { data.samples.len() as u64 };
+        if let Some(reason) = check_series_limits(labels, &self.limits) {
+            let rejected = &mut self.routed.over_limit;
+            rejected.samples += if self.is_auxiliary { 0 } else { data.samples.len() as u64 };
             rejected.exemplars += data.exemplars.len() as u64;
-            rejected.reason(reason);
+            rejected.add_reason(reason);
             return None;
         }
         self.routed.items += data.samples.len() as u64;
         let shard = self.sharder.series(labels);
         let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
         let size = label_bytes + data_bytes(data);
-        let fingerprint = if size > PIECE_BYTES {
-            self.giant(shard, labels, label_bytes, data)
+        let fingerprint = if size > TARGET_BATCH_BYTES {
+            self.add_oversized_series(shard, labels, label_bytes, data)
         } else {
-            self.part_of_series(shard, size).series(labels.iter().copied(), data)
+            self.writer_for_series(shard, size).push_series(labels.iter().copied(), data)
         };
         Some((fingerprint, shard))
     }
@@ -331,57 +340,57 @@ impl Router {
     ///
     /// Returns `false`, without adding the series, if it is too large for one batch.
     #[inline]
-    pub(crate) fn place_known(
+    pub(crate) fn add_cached_series(
         &mut self,
         fingerprint: u128,
         shard: ShardId,
-        sent: Option<&[u8]>,
+        wire_labels: Option<&[u8]>,
         data: &SeriesData<'_>,
     ) -> bool {
-        let size = sent.map_or(0, <[u8]>::len) + data_bytes(data);
-        if size > PIECE_BYTES {
+        let size = wire_labels.map_or(0, <[u8]>::len) + data_bytes(data);
+        if size > TARGET_BATCH_BYTES {
             return false;
         }
         self.routed.items += data.samples.len() as u64;
-        let part = self.part_of_series(shard, size);
-        match sent {
-            Some(sent) => part.sent_series(fingerprint, sent, data),
-            None => part.known_series(fingerprint, data),
+        let writer = self.writer_for_series(shard, size);
+        match wire_labels {
+            Some(wire_labels) => writer.push_wire_series(fingerprint, wire_labels, data),
+            None => writer.push_known_series(fingerprint, data),
         }
         true
     }
 }
 
-impl Sink for Router {
-    fn series(&mut self, labels: &[(&str, &str)], _sent: Option<&[u8]>, data: &SeriesData<'_>) {
-        self.place(labels, data);
+impl SeriesSink for ShardRouter {
+    fn push_series(&mut self, labels: &[(&str, &str)], _wire_labels: Option<&[u8]>, data: &SeriesData<'_>) {
+        self.add_series(labels, data);
     }
 
-    fn sides(&mut self, follow: bool) {
-        self.is_side = follow;
+    fn set_auxiliary(&mut self, is_auxiliary: bool) {
+        self.is_auxiliary = is_auxiliary;
     }
 
-    fn metadata(&mut self, family: String, metadata: MetricMetadata) {
+    fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {
         self.metadata.push((family, metadata));
     }
 
-    fn rejected(&mut self) -> &mut Rejected {
+    fn rejected(&mut self) -> &mut Rejections {
         &mut self.routed.invalid
     }
 }
 
-fn put(rounds: &mut Rounds, round: usize, piece: Piece) {
+fn push_to_round(rounds: &mut BatchRounds, round: usize, shard_batch: ShardBatch) {
     if rounds.len() <= round {
         rounds.resize_with(round + 1, Vec::new);
     }
-    rounds[round].push(piece);
+    rounds[round].push(shard_batch);
 }
 
 /// Returns an upper bound for a sample's encoded size.
 fn sample_bytes(sample: &Sample) -> usize {
     match &sample.value {
-        Value::Float(_) => 29,
-        Value::Histogram(histogram) => {
+        SampleValue::Float(_) => 29,
+        SampleValue::Histogram(histogram) => {
             let buckets = histogram.positive_buckets.len() + histogram.negative_buckets.len();
             let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
             80 + 8 * (buckets + histogram.custom_values.len()) + 10 * spans
@@ -415,14 +424,14 @@ mod tests {
         }
     }
 
-    fn route(batch: Batch, shards: u32) -> Routed {
-        let mut router = Router::new(Tenant::default(), shards, TenantLimits::default(), 1 << 20);
-        router.take(Decoded { batch, ..Decoded::default() });
+    fn route(batch: Batch, shards: u32) -> RoutedRequest {
+        let mut router = ShardRouter::new(Tenant::default(), shards, TenantLimits::default(), 1 << 20);
+        router.add_decoded(DecodedRequest { batch, ..DecodedRequest::default() });
         router.finish()
     }
 
     #[test]
-    fn everything_lands_on_the_shard_of_the_rule() {
+    fn routes_series_and_spans_to_their_shards() {
         let tenant = Tenant::default();
         let span = |id| SpanRecord {
             trace_id: TraceId([id; 16]),
@@ -443,43 +452,44 @@ mod tests {
         let routed = route(batch, 16);
         assert_eq!((routed.rounds.len(), routed.items), (1, 249));
         let (mut samples, mut spans, mut metadata) = (0, 0, 0);
-        for piece in &routed.rounds[0] {
-            let batch = Batch::decode(&piece.batch).unwrap();
-            assert!(batch.series.iter().all(|s| series_shard(&tenant, &s.labels, 16) == piece.shard));
-            assert!(batch.spans.iter().all(|s| trace_shard(&tenant, &s.trace_id, 16) == piece.shard));
-            samples += batch.samples();
+        for shard_batch in &routed.rounds[0] {
+            let batch = Batch::decode(&shard_batch.batch).unwrap();
+            assert!(batch.series.iter().all(|s| series_shard(&tenant, &s.labels, 16) == shard_batch.shard));
+            assert!(batch.spans.iter().all(|s| trace_shard(&tenant, &s.trace_id, 16) == shard_batch.shard));
+            samples += batch.sample_count();
             spans += batch.spans.len();
             metadata += batch.metadata.len();
         }
         assert_eq!((samples, spans, metadata), (200, 49, 1));
         assert!(routed.rounds[0].len() > 10);
-        assert!(routed.rounds[0].is_sorted_by_key(|piece| piece.shard));
+        assert!(routed.rounds[0].is_sorted_by_key(|shard_batch| shard_batch.shard));
     }
 
     #[test]
-    fn a_giant_series_goes_in_order_and_in_pieces() {
-        let given = 500_000;
-        let batch = Batch { series: vec![series("a", 3), series("a", given)], ..Batch::default() };
+    fn splits_oversized_series_in_order() {
+        let sample_count = 500_000;
+        let batch = Batch { series: vec![series("a", 3), series("a", sample_count)], ..Batch::default() };
         let routed = route(batch, 4);
         assert!(routed.rounds.len() > 2);
-        let pieces = routed.rounds.iter().flat_map(|round| {
+        let all_series = routed.rounds.iter().flat_map(|round| {
             assert_eq!(round.len(), 1);
-            assert!(round[0].batch.len() <= PIECE_BYTES + 1024);
+            assert!(round[0].batch.len() <= TARGET_BATCH_BYTES + 1024);
             Batch::decode(&round[0].batch).unwrap().series
         });
-        let times: Vec<i64> = pieces.flat_map(|series| series.samples).map(|sample| sample.t_ms).collect();
-        assert_eq!(times, (0..3).chain(0..given as i64).collect::<Vec<_>>());
+        let times: Vec<i64> =
+            all_series.flat_map(|series| series.samples).map(|sample| sample.t_ms).collect();
+        assert_eq!(times, (0..3).chain(0..sample_count as i64).collect::<Vec<_>>());
     }
 
     #[test]
-    fn metadata_alone_finds_a_shard() {
+    fn routes_metadata_only_request() {
         let batch = Batch { metadata: vec![("up".into(), MetricMetadata::default())], ..Batch::default() };
         let routed = route(batch, 4);
         assert_eq!(Batch::decode(&routed.rounds[0][0].batch).unwrap().metadata.len(), 1);
     }
 
     #[test]
-    fn misshapen_series_are_taken_out() {
+    fn rejects_series_that_exceed_label_limits() {
         let named = |pairs: &[(&str, &str)]| SeriesBatch {
             labels: Labels::from_pairs(pairs.iter().copied()),
             samples: vec![Sample::float(1, 1.0)],
@@ -496,7 +506,7 @@ mod tests {
             named(&[("__name__", "up"), ("l", &long_value)]),
         ];
         let routed = route(Batch { series, ..Batch::default() }, 4);
-        assert_eq!((routed.items, routed.misshapen.samples, routed.misshapen.reasons.len()), (1, 3, 3));
+        assert_eq!((routed.items, routed.over_limit.samples, routed.over_limit.reasons.len()), (1, 3, 3));
         assert_eq!(Batch::decode(&routed.rounds[0][0].batch).unwrap().series.len(), 1);
     }
 }

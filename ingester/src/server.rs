@@ -9,7 +9,7 @@ use crate::ingester::Ingester;
 use crate::receive::{SyslogListener, grpc_routes, not_found, router, run_syslog};
 
 /// The sockets of an ingester.
-pub struct Listeners {
+pub struct IngesterListeners {
     /// OTLP over gRPC (4317).
     pub otlp_grpc: TcpListener,
     /// OTLP over HTTP (4318).
@@ -27,12 +27,12 @@ pub struct Listeners {
 /// Returns an error if a listener fails.
 pub async fn run(
     ingester: Arc<Ingester>,
-    listeners: Listeners,
+    listeners: IngesterListeners,
     metrics: &tricord_runtime::Metrics,
     shutdown: Shutdown,
 ) -> Result<(), tricord_http_server::Error> {
     let routes = router(Arc::clone(&ingester)).fallback(not_found);
-    let routes = tricord_http_server::traced(routes, metrics);
+    let routes = tricord_http_server::instrument_router(routes, metrics);
     let http =
         tricord_http_server::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
     let grpc = tricord_http_server::serve_grpc(

@@ -6,45 +6,45 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::{
-    Batch, BatchView, Epoch, Labels, LabelsView, LogsChunk, NodeId, SeriesBatch, ShardId, Value,
+    Batch, BatchView, Epoch, Labels, LabelsView, LogsChunk, NodeId, SampleValue, SeriesBatch, ShardId,
 };
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
-use tricord_runtime::{MemoryBudget, Rate, TokenBuckets};
+use tricord_runtime::{MemoryBudget, TokenBuckets, TokenRate};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 
-use crate::{Config, Deps, Ingester};
+use crate::{Config, Ingester, IngesterDeps};
 
 /// A fault that a fake node applies to one write request.
-pub(crate) enum Trick {
+pub(crate) enum InjectedFault {
     /// Fails the whole call.
     Fail(WireError),
     /// Fails one shard and accepts the others.
     FailShard(u32, WireError),
     /// Installs a new shard map and then fails the call.
-    Move(Cluster, ShardMap),
+    MoveShards(ClusterHandle, ShardMap),
     /// Stores the data, but reports this number of samples as rejected.
-    Refuse(u64),
+    RejectSamples(u64),
     /// Reports samples older than this timestamp as rejected, as a real data node does.
-    RefuseBefore(i64),
+    RejectBefore(i64),
     /// Stores the data, but reports this number of log records as rejected.
-    RefuseLogs(u64),
+    RejectLogs(u64),
     /// Never responds.
     Hang,
 }
 
 /// A log record that a fake node received.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Record {
+pub(crate) struct ReceivedRecord {
     pub(crate) stream: Labels,
     pub(crate) time_ns: i64,
     pub(crate) line: String,
     pub(crate) metadata: Labels,
 }
 
-impl Record {
+impl ReceivedRecord {
     pub(crate) fn level(&self) -> &str {
         self.metadata.get("detected_level").unwrap_or_default()
     }
@@ -53,57 +53,57 @@ impl Record {
 /// An in-memory data node.
 #[derive(Default)]
 pub(crate) struct FakeNode {
-    pub(crate) taken: Mutex<Vec<(ShardId, u64, String, Batch)>>,
+    pub(crate) writes: Mutex<Vec<(ShardId, u64, String, Batch)>>,
     pub(crate) calls: Mutex<usize>,
-    pub(crate) tricks: Mutex<VecDeque<Trick>>,
+    pub(crate) faults: Mutex<VecDeque<InjectedFault>>,
     /// Encoded size of each received batch.
-    pub(crate) sizes: Mutex<Vec<usize>>,
+    pub(crate) batch_sizes: Mutex<Vec<usize>>,
     /// The shared rate limit buckets. They never refill, because the clock is fixed.
     pub(crate) rates: TokenBuckets,
     /// Whether to act as an older version that does not support shared rate limits.
-    pub(crate) is_old: AtomicBool,
+    pub(crate) is_old_version: AtomicBool,
     /// The labels received so far, by fingerprint.
-    pub(crate) known: Mutex<BTreeMap<u128, Labels>>,
+    pub(crate) known_labels: Mutex<BTreeMap<u128, Labels>>,
     /// Log records in arrival order.
-    pub(crate) records: Mutex<Vec<Record>>,
+    pub(crate) records: Mutex<Vec<ReceivedRecord>>,
 }
 
 impl FakeNode {
-    pub(crate) fn trick(&self, trick: Trick) {
-        self.tricks.lock().push_back(trick);
+    pub(crate) fn inject(&self, fault: InjectedFault) {
+        self.faults.lock().push_back(fault);
     }
 
     /// Returns all received batches merged into one.
     pub(crate) fn batch(&self) -> Batch {
-        let mut all = Batch::default();
-        for (_, _, _, batch) in self.taken.lock().iter() {
-            all.series.extend(batch.series.clone());
-            all.metadata.extend(batch.metadata.clone());
-            all.spans.extend(batch.spans.clone());
+        let mut merged = Batch::default();
+        for (_, _, _, batch) in self.writes.lock().iter() {
+            merged.series.extend(batch.series.clone());
+            merged.metadata.extend(batch.metadata.clone());
+            merged.spans.extend(batch.spans.clone());
         }
-        all
+        merged
     }
 
     /// Decodes a shard's batch. Returns `None` if it omits the labels of an unknown series.
-    fn read(&self, bytes: &[u8]) -> Option<Batch> {
-        self.sizes.lock().push(bytes.len());
+    fn decode_batch(&self, bytes: &[u8]) -> Option<Batch> {
+        self.batch_sizes.lock().push(bytes.len());
         let view = BatchView::read(bytes).unwrap();
         let spans = view.decode_spans().unwrap();
         let BatchView { series, metadata, logs, .. } = view;
         logs.into_iter().for_each(|chunk| self.read_chunk(chunk));
-        let mut known = self.known.lock();
+        let mut known_labels = self.known_labels.lock();
         let mut batch = Batch { metadata, spans, ..Batch::default() };
-        for one in &series {
-            let labels = match one.labels {
-                LabelsView::Known => known.get(&one.fingerprint)?.clone(),
-                _ => one.decode_labels().unwrap(),
+        for view in &series {
+            let labels = match view.labels {
+                LabelsView::Omitted => known_labels.get(&view.fingerprint)?.clone(),
+                _ => view.decode_labels().unwrap(),
             };
-            known.insert(one.fingerprint, labels.clone());
+            known_labels.insert(view.fingerprint, labels.clone());
             batch.series.push(SeriesBatch {
                 labels,
-                samples: one.samples().iter().collect(),
-                exemplars: one.exemplars().to_vec(),
-                delta: one.is_delta(),
+                samples: view.samples().iter().collect(),
+                exemplars: view.exemplars().to_vec(),
+                delta: view.is_delta(),
             });
         }
         Some(batch)
@@ -112,8 +112,8 @@ impl FakeNode {
     fn read_chunk(&self, chunk: &[u8]) {
         let chunk = LogsChunk::read(chunk.to_vec().into()).unwrap();
         let mut records = self.records.lock();
-        chunk.open().unwrap().for_each(|stream, row| {
-            records.push(Record {
+        chunk.decompress().unwrap().for_each(|stream, row| {
+            records.push(ReceivedRecord {
                 stream: chunk.streams()[stream as usize].labels.clone(),
                 time_ns: row.time_ns,
                 line: row.line.to_owned(),
@@ -122,45 +122,45 @@ impl FakeNode {
         });
     }
 
-    fn take(&self, tenant: &str, write: &pb::ShardWrite, batch: Batch) -> pb::WriteCounts {
-        let floats = |s: &&tricord_model::Sample| matches!(s.value, Value::Float(_));
+    fn store_batch(&self, tenant: &str, write: &pb::ShardWrite, batch: Batch) -> pb::WriteCounts {
+        let is_float = |s: &&tricord_model::Sample| matches!(s.value, SampleValue::Float(_));
         let samples = || batch.series.iter().flat_map(|series| &series.samples);
         let counts = pb::WriteCounts {
-            samples: samples().filter(floats).count() as u64,
-            histograms: samples().filter(|s| !floats(s)).count() as u64,
+            samples: samples().filter(is_float).count() as u64,
+            histograms: samples().filter(|s| !is_float(s)).count() as u64,
             exemplars: batch.series.iter().map(|series| series.exemplars.len() as u64).sum(),
             spans: batch.spans.len() as u64,
             ..pb::WriteCounts::default()
         };
-        self.taken.lock().push((ShardId(write.shard), write.epoch, tenant.to_owned(), batch));
+        self.writes.lock().push((ShardId(write.shard), write.epoch, tenant.to_owned(), batch));
         counts
     }
 }
 
-fn no<T>() -> Result<T, WireError> {
-    Err(WireError::new(ErrorKind::Internal, "not part of this test"))
+fn unsupported<T>() -> Result<T, WireError> {
+    Err(WireError::new(ErrorKind::Internal, "not implemented by the fake data node"))
 }
 
 #[async_trait::async_trait]
 impl DataNode for FakeNode {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, WireError> {
         *self.calls.lock() += 1;
-        let trick = self.tricks.lock().pop_front();
-        let (mut failing, mut refused, mut from_ms, mut refused_logs) = (None, 0, i64::MIN, 0);
-        match trick {
-            Some(Trick::Fail(error)) => return Err(error),
-            Some(Trick::Move(cluster, map)) => {
+        let fault = self.faults.lock().pop_front();
+        let (mut failing, mut rejected, mut from_ms, mut rejected_logs) = (None, 0, i64::MIN, 0);
+        match fault {
+            Some(InjectedFault::Fail(error)) => return Err(error),
+            Some(InjectedFault::MoveShards(cluster, map)) => {
                 cluster.set_map(map);
                 return Err(WireError::new(ErrorKind::NotServing, "not the primary any more"));
             }
-            Some(Trick::Hang) => return std::future::pending().await,
-            Some(Trick::FailShard(shard, error)) => failing = Some((shard, error)),
-            Some(Trick::Refuse(samples)) => refused = samples,
-            Some(Trick::RefuseBefore(time_ms)) => from_ms = time_ms,
-            Some(Trick::RefuseLogs(records)) => refused_logs = records,
+            Some(InjectedFault::Hang) => return std::future::pending().await,
+            Some(InjectedFault::FailShard(shard, error)) => failing = Some((shard, error)),
+            Some(InjectedFault::RejectSamples(samples)) => rejected = samples,
+            Some(InjectedFault::RejectBefore(time_ms)) => from_ms = time_ms,
+            Some(InjectedFault::RejectLogs(records)) => rejected_logs = records,
             None => {}
         }
-        let answer = |write: &pb::ShardWrite| {
+        let write_shard = |write: &pb::ShardWrite| {
             if let Some((_, error)) = failing.as_ref().filter(|(shard, _)| *shard == write.shard) {
                 return pb::ShardWriteResult {
                     shard: write.shard,
@@ -168,7 +168,7 @@ impl DataNode for FakeNode {
                     counts: None,
                 };
             }
-            let Some(batch) = self.read(&write.batch) else {
+            let Some(batch) = self.decode_batch(&write.batch) else {
                 let error = WireError::new(ErrorKind::UnknownSeries, "send the labels");
                 return pb::ShardWriteResult {
                     shard: write.shard,
@@ -176,78 +176,78 @@ impl DataNode for FakeNode {
                     counts: None,
                 };
             };
-            let samples = (0u32..).zip(&batch.series).flat_map(|(at, series)| {
-                series.samples.iter().filter(|sample| sample.t_ms < from_ms).map(move |_| at)
+            let samples = (0u32..).zip(&batch.series).flat_map(|(index, series)| {
+                series.samples.iter().filter(|sample| sample.t_ms < from_ms).map(move |_| index)
             });
-            let refused_series: Vec<u32> = samples.collect();
-            let refused = refused + refused_series.len() as u64;
-            let mut counts = self.take(&request.tenant, write, batch);
-            counts.samples -= refused;
-            (counts.rejected_samples, counts.refused_series) = (refused, refused_series);
-            counts.rejected_logs = refused_logs;
-            if refused + refused_logs > 0 {
+            let rejected_series: Vec<u32> = samples.collect();
+            let rejected = rejected + rejected_series.len() as u64;
+            let mut counts = self.store_batch(&request.tenant, write, batch);
+            counts.samples -= rejected;
+            (counts.rejected_samples, counts.refused_series) = (rejected, rejected_series);
+            counts.rejected_logs = rejected_logs;
+            if rejected + rejected_logs > 0 {
                 counts.reasons.push("too far in the future".to_owned());
             }
             pb::ShardWriteResult { shard: write.shard, failure: None, counts: Some(counts) }
         };
-        Ok(pb::WriteResponse { shards: request.shards.iter().map(answer).collect() })
+        Ok(pb::WriteResponse { shards: request.shards.iter().map(write_shard).collect() })
     }
 
     async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, WireError> {
-        if self.is_old.load(Ordering::Relaxed) {
-            return no();
+        if self.is_old_version.load(Ordering::Relaxed) {
+            return unsupported();
         }
-        let allowed = Rate { rate: request.rate, burst: request.burst };
-        let taken = self.rates.take(&request.tenant, request.items, allowed, Duration::ZERO);
-        Ok(pb::TakeRateResponse { wait_us: taken.err().map_or(0, |wait| wait.as_micros() as u64) })
+        let allowed = TokenRate { rate: request.rate, burst: request.burst };
+        let result = self.rates.take(&request.tenant, request.items, allowed, Duration::ZERO);
+        Ok(pb::TakeRateResponse { wait_us: result.err().map_or(0, |wait| wait.as_micros() as u64) })
     }
 
     async fn replicate(&self, _: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn beacon(&self, _: pb::BeaconRequest) -> Result<pb::BeaconResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn install_snapshot(
         &self,
         _: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, WireError> {
-        no()
+        unsupported()
     }
 
     async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn execute(&self, _: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, WireError> {
-        no()
+        unsupported()
     }
 
     async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, WireError> {
-        no()
+        unsupported()
     }
 
     async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, WireError> {
-        no()
+        unsupported()
     }
 }
 
 /// Returns a shard map that assigns `shards` shards to `primaries` round-robin.
-pub(crate) fn map(version: u64, shards: u32, primaries: &[u64]) -> ShardMap {
-    let shard = |at: u32| {
-        let primary = NodeId(primaries[at as usize % primaries.len()]);
+pub(crate) fn shard_map(version: u64, shards: u32, primaries: &[u64]) -> ShardMap {
+    let shard = |index: u32| {
+        let primary = NodeId(primaries[index as usize % primaries.len()]);
         ShardConfig {
-            shard: ShardId(at),
+            shard: ShardId(index),
             epoch: Epoch(version),
             primary: Some(primary),
             in_sync: vec![primary],
@@ -276,36 +276,36 @@ pub(crate) fn map(version: u64, shards: u32, primaries: &[u64]) -> ShardMap {
 }
 
 /// An ingester connected to two fake nodes with four shards each.
-pub(crate) struct Setup {
+pub(crate) struct IngesterFixture {
     pub(crate) ingester: Arc<Ingester>,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: ClusterHandle,
     pub(crate) nodes: [Arc<FakeNode>; 2],
     pub(crate) metrics: tricord_runtime::Metrics,
     pub(crate) memory: MemoryBudget,
 }
 
-pub(crate) fn setup(config: Config) -> Setup {
-    let cluster = Cluster::fixed(map(1, 8, &[1, 2]));
+pub(crate) fn setup(config: Config) -> IngesterFixture {
+    let cluster = ClusterHandle::fixed(shard_map(1, 8, &[1, 2]));
     let nodes = [Arc::new(FakeNode::default()), Arc::new(FakeNode::default())];
     for (id, node) in (1..).zip(&nodes) {
         cluster.set_local(NodeId(id), Arc::<FakeNode>::clone(node));
     }
     let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(1 << 30));
-    let deps = Deps {
+    let deps = IngesterDeps {
         cluster: cluster.clone(),
         metrics: metrics.clone(),
         memory: memory.clone(),
         scheduler: tricord_runtime::FairScheduler::new(),
     };
-    Setup { ingester: Ingester::new(config, deps), cluster, nodes, metrics, memory }
+    IngesterFixture { ingester: Ingester::new(config, deps), cluster, nodes, metrics, memory }
 }
 
 /// Creates a second ingester that writes to the same nodes.
-pub(crate) fn another(setup: &Setup, config: Config) -> Arc<Ingester> {
+pub(crate) fn another_ingester(setup: &IngesterFixture, config: Config) -> Arc<Ingester> {
     let metrics = tricord_runtime::Metrics::new();
     Ingester::new(
         config,
-        Deps {
+        IngesterDeps {
             cluster: setup.cluster.clone(),
             metrics,
             memory: setup.memory.clone(),
@@ -314,20 +314,21 @@ pub(crate) fn another(setup: &Setup, config: Config) -> Arc<Ingester> {
     )
 }
 
-impl Setup {
+impl IngesterFixture {
     /// Returns the log records from both nodes, sorted by timestamp.
-    pub(crate) fn records(&self) -> Vec<Record> {
-        let mut all: Vec<Record> = self.nodes.iter().flat_map(|node| node.records.lock().clone()).collect();
-        all.sort_by_key(|record| record.time_ns);
-        all
+    pub(crate) fn records(&self) -> Vec<ReceivedRecord> {
+        let mut merged: Vec<ReceivedRecord> =
+            self.nodes.iter().flat_map(|node| node.records.lock().clone()).collect();
+        merged.sort_by_key(|record| record.time_ns);
+        merged
     }
 
     /// Returns the batches from both nodes merged into one.
     pub(crate) fn batch(&self) -> Batch {
-        let [mut all, more] = [self.nodes[0].batch(), self.nodes[1].batch()];
-        all.series.extend(more.series);
-        all.metadata.extend(more.metadata);
-        all.spans.extend(more.spans);
-        all
+        let [mut merged, second] = [self.nodes[0].batch(), self.nodes[1].batch()];
+        merged.series.extend(second.series);
+        merged.metadata.extend(second.metadata);
+        merged.spans.extend(second.spans);
+        merged
     }
 }

@@ -12,7 +12,7 @@ mod sent;
 mod target;
 mod walk;
 
-pub use names::{MetricShape, label_name, metric_name, unit_name};
+pub use names::{SuffixKind, label_name, metric_name, unit_name};
 pub use walk::translate;
 
 use schemars::JsonSchema;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 /// How OTLP names are translated to metric and label names. These are the four strategies of Prometheus.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Strategy {
+pub enum TranslationStrategy {
     /// Replace characters other than letters, digits, `_` and `:` with `_`, and append unit and `_total`
     /// suffixes.
     #[default]
@@ -33,10 +33,10 @@ pub enum Strategy {
     NoTranslation,
 }
 
-impl Strategy {
+impl TranslationStrategy {
     /// Returns whether unsupported characters are replaced with `_`.
     #[must_use]
-    pub fn escapes(self) -> bool {
+    pub fn escapes_names(self) -> bool {
         matches!(self, Self::UnderscoreEscapingWithSuffixes | Self::UnderscoreEscapingWithoutSuffixes)
     }
 
@@ -50,9 +50,9 @@ impl Strategy {
 /// Settings for translating OTLP metrics to Prometheus series.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Translation {
+pub struct TranslationConfig {
     /// Strategy for translating OTLP names to metric and label names.
-    pub strategy: Strategy,
+    pub strategy: TranslationStrategy,
     /// OTLP resource attributes to add as labels to every series of the resource.
     pub promote_resource_attributes: Vec<String>,
     /// Whether to add all OTLP resource attributes as labels to every series of the resource.

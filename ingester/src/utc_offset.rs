@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::decode::logs::offset_seconds;
+use crate::decode::logs::parse_utc_offset;
 
 /// An offset from UTC.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,8 +38,10 @@ impl TryFrom<String> for UtcOffset {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let seconds = offset_seconds(text.trim()).filter(|seconds| seconds.abs() <= 18 * 3600);
-        seconds.map(Self).ok_or_else(|| format!("{text:?} is no offset from UTC, such as +01:00"))
+        let seconds = parse_utc_offset(text.trim()).filter(|seconds| seconds.abs() <= 18 * 3600);
+        seconds
+            .map(Self)
+            .ok_or_else(|| format!("invalid UTC offset {text:?}; expected a value such as +01:00"))
     }
 }
 
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_read_as_they_are_written() {
+    fn offsets_round_trip() {
         for (text, seconds) in [("+01:00", 3600), ("-03:30", -12_600), ("+00:00", 0)] {
             let offset = UtcOffset::try_from(text.to_owned()).unwrap();
             assert_eq!((offset.seconds(), offset.to_string().as_str()), (seconds, text));

@@ -2,35 +2,39 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
 use super::noise;
 
 /// Each request divides its records between two streams.
-const RECORDS: i64 = 120;
+const RECORDS_PER_REQUEST: i64 = 120;
 
 /// Pushes records with several levels, some with structured metadata. Each pair of records shares a
 /// timestamp.
-pub(super) async fn push(writer: &Client, app: &str, at_ms: i64, noisy: usize) -> Result<()> {
+pub(super) async fn push(writer: &TestClient, app: &str, time_ms: i64, noise_bytes: usize) -> Result<()> {
     let record = |n: i64| {
-        let time_ns = (at_ms * 1_000_000 + n / 2 * 1_000_000).to_string();
+        let time_ns = (time_ms * 1_000_000 + n / 2 * 1_000_000).to_string();
         let level = ["info", "warn", "error"][n as usize % 3];
-        let line = format!("level={level} card {} of {at_ms} {}", n % 7, noise(n as u32, noisy / 10));
+        let line = format!("level={level} card {} of {time_ms} {}", n % 7, noise(n as u32, noise_bytes / 10));
         if n % 4 == 0 { json!([time_ns, line, {"order": n.to_string()}]) } else { json!([time_ns, line]) }
     };
     let stream = |pod: &str, from: i64| {
-        let values: Vec<Value> = (from..from + RECORDS / 2).map(record).collect();
+        let values: Vec<Value> = (from..from + RECORDS_PER_REQUEST / 2).map(record).collect();
         json!({"stream": {"app": app, "pod": pod}, "values": values})
     };
-    let body = json!({"streams": [stream("a", 0), stream("b", RECORDS / 2)]}).to_string();
+    let body = json!({"streams": [stream("a", 0), stream("b", RECORDS_PER_REQUEST / 2)]}).to_string();
     let headers = [("content-type", "application/json")];
     writer.post("/loki/api/v1/push", &headers, body).await?.success().context(app.to_owned()).map(drop)
 }
 
 /// Returns an OTLP request with log records that refer to `trace`.
-pub(super) fn of_trace(resource: &Value, trace: &str, at_ns: &dyn Fn(i64) -> String) -> Value {
+pub(super) fn otlp_logs_for_trace(
+    resource: &Value,
+    trace: &str,
+    time_ns_at: &dyn Fn(i64) -> String,
+) -> Value {
     let record = |ms: i64, severity: u8, text: &str| {
-        json!({"timeUnixNano": at_ns(ms), "severityNumber": severity, "body": {"stringValue": text},
+        json!({"timeUnixNano": time_ns_at(ms), "severityNumber": severity, "body": {"stringValue": text},
                "traceId": trace, "spanId": "00000000000000aa",
                "attributes": [{"key": "http.route", "value": {"stringValue": "/cart"}}]})
     };
@@ -39,12 +43,12 @@ pub(super) fn of_trace(resource: &Value, trace: &str, at_ns: &dyn Fn(i64) -> Str
 }
 
 /// Deletes all records that match `query`, regardless of their timestamp.
-pub(super) async fn delete(asker: &Client, query: &str) -> Result<()> {
-    asker.post_form("/loki/api/v1/delete", &[("query", query), ("start", "0")]).await?.success().map(drop)
+pub(super) async fn delete(client: &TestClient, query: &str) -> Result<()> {
+    client.post_form("/loki/api/v1/delete", &[("query", query), ("start", "0")]).await?.success().map(drop)
 }
 
 /// Returns the records in a time range that match `query`, oldest first.
-pub(super) async fn lines(client: &Client, query: &str, times_ms: [i64; 2]) -> Result<Value> {
+pub(super) async fn query_lines(client: &TestClient, query: &str, times_ms: [i64; 2]) -> Result<Value> {
     let [start, end] = times_ms.map(|ms| (ms * 1_000_000).to_string());
     let parameters = [
         ("query", query),
@@ -54,44 +58,47 @@ pub(super) async fn lines(client: &Client, query: &str, times_ms: [i64; 2]) -> R
         ("direction", "forward"),
         ("partial_response", "deny"),
     ];
-    result(client, "/loki/api/v1/query_range", &parameters).await
+    query_result(client, "/loki/api/v1/query_range", &parameters).await
 }
 
 /// Runs all log queries and returns each query with its result.
-pub(super) async fn answers(client: &Client, times_ms: [i64; 2]) -> Result<Vec<(String, Value)>> {
-    let mut answers = Vec::new();
+pub(super) async fn run_queries(client: &TestClient, times_ms: [i64; 2]) -> Result<Vec<(String, Value)>> {
+    let mut results = Vec::new();
     for query in [
         "{app=\"shop\"}",
         "{app=~\"gone|later\"}",
         "{service_instance_id=~\".+\"}",
         "{app=\"shop\"} | logfmt | level=\"warn\" | order=\"4\"",
     ] {
-        answers.push((query.to_owned(), lines(client, query, times_ms).await?));
+        results.push((query.to_owned(), query_lines(client, query, times_ms).await?));
     }
-    let all = answers.iter().map(|(_, streams)| count(streams)).collect::<Vec<_>>();
+    let counts = results.iter().map(|(_, streams)| count_lines(streams)).collect::<Vec<_>>();
     // The delete with a line filter removed one record in seven.
-    let later = (0..RECORDS).filter(|n| n % 7 != 1).count();
-    ensure!(all[..3] == [3 * RECORDS as usize, later, 6], "as many as were sent and not deleted: {all:?}");
+    let remaining = (0..RECORDS_PER_REQUEST).filter(|n| n % 7 != 1).count();
+    ensure!(
+        counts[..3] == [3 * RECORDS_PER_REQUEST as usize, remaining, 6],
+        "unexpected record counts after deletes: {counts:?}"
+    );
     let end = (times_ms[1] * 1_000_000).to_string();
     for query in [
         "sum by (app, detected_level) (count_over_time({app=~\".+\"}[6h]))",
         "sum by (pod) (bytes_over_time({app=\"shop\"}[6h]))",
     ] {
         let parameters = [("query", query), ("time", &end), ("partial_response", "deny")];
-        answers.push((query.to_owned(), result(client, "/loki/api/v1/query", &parameters).await?));
+        results.push((query.to_owned(), query_result(client, "/loki/api/v1/query", &parameters).await?));
     }
-    Ok(answers)
+    Ok(results)
 }
 
-fn count(streams: &Value) -> usize {
+fn count_lines(streams: &Value) -> usize {
     let streams = streams.as_array().into_iter().flatten();
     streams.map(|stream| stream["values"].as_array().map_or(0, Vec::len)).sum()
 }
 
 /// Returns the result of a query without its statistics, sorted by labels.
-async fn result(client: &Client, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    let mut answer = client.get(path, parameters).await?.success()?.json()?["data"]["result"].take();
-    let rows = answer.as_array_mut().context("no result")?;
+async fn query_result(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+    let mut result = client.get(path, parameters).await?.success()?.json()?["data"]["result"].take();
+    let rows = result.as_array_mut().context("no result")?;
     rows.sort_by_key(|row| [&row["stream"], &row["metric"]].map(Value::to_string));
-    Ok(answer)
+    Ok(result)
 }

@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use tricord_testkit::Single;
+use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_are_compressed_only_on_request() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+    let tricord = SingleProcess::start(BINARY).await?;
     let (gzip, plain) = (tricord.client(), tricord.client().without_compression());
     let time_ns = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos() - 60_000_000_000;
     let push =

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
-use crate::traces::apis::{ID, now_ns, write};
+use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PROVISIONING: &str = include_str!("../../deploy/grafana/datasources.yaml");
@@ -17,26 +17,25 @@ fn link_target<'a>(sources: &'a [Value], link: &Value, kind: &str) -> Result<&'a
 }
 
 /// Sends a request to `path` below the URL of a data source, as its tenant.
-async fn get(client: &Client, source: &Value, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+async fn get(client: &TestClient, source: &Value, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
     let prefix = source["url"].as_str().and_then(|url| url.strip_prefix("http://127.0.0.1:7300"));
     let path = format!("{}{path}", prefix.context("unexpected data source URL")?);
     let tenant = source["secureJsonData"]["httpHeaderValue1"].as_str().unwrap_or("default");
-    client.clone().tenant(tenant).get(&path, parameters).await?.success()?.json()
+    client.clone().with_tenant(tenant).get(&path, parameters).await?.success()?.json()
 }
 
-/// Writes the trace [`ID`], and a log record and an exemplar that refer to it.
-async fn write_linked_signals(client: &Client) -> Result<()> {
-    let at_ns = now_ns() - 5_000_000_000;
-    write(client, at_ns).await?;
-    let (time, span_id) = (at_ns.to_string(), "eee19b7ec3c1b174");
+/// Writes the trace [`TRACE_ID`], and a log record and an exemplar that refer to it.
+async fn write_linked_signals(client: &TestClient) -> Result<()> {
+    let time_ns = now_ns() - 5_000_000_000;
+    write_test_trace(client, time_ns).await?;
+    let (time, span_id) = (time_ns.to_string(), "eee19b7ec3c1b174");
     let resource =
         json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop/cart" } }] });
-    let record =
-        json!({ "timeUnixNano": time, "body": { "stringValue": "paid" }, "traceId": ID, "spanId": span_id });
+    let record = json!({ "timeUnixNano": time, "body": { "stringValue": "paid" }, "traceId": TRACE_ID, "spanId": span_id });
     let logs =
         json!({ "resourceLogs": [{ "resource": resource, "scopeLogs": [{ "logRecords": [record] }] }] });
     client.post("/v1/logs", JSON, logs.to_string()).await?.success()?;
-    let exemplar = json!({ "timeUnixNano": time, "asDouble": 1.0, "traceId": ID, "spanId": span_id });
+    let exemplar = json!({ "timeUnixNano": time, "asDouble": 1.0, "traceId": TRACE_ID, "spanId": span_id });
     let point = json!({ "timeUnixNano": time, "asDouble": 1.0, "exemplars": [exemplar] });
     let sum = json!({ "dataPoints": [point], "aggregationTemporality": 2, "isMonotonic": true });
     let scope = json!({ "metrics": [{ "name": "orders", "sum": sum }] });
@@ -49,7 +48,7 @@ async fn write_linked_signals(client: &Client) -> Result<()> {
 async fn provisioned_data_sources_and_links_work() -> Result<()> {
     let file: Value = serde_yaml_ng::from_str(PROVISIONING)?;
     let sources = file["datasources"].as_array().context("no data sources")?;
-    let tricord = Single::start(BINARY).await?;
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
     write_linked_signals(&client).await?;
 
@@ -77,8 +76,8 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
     let (start, end) = ((now_s - 300).to_string(), (now_s + 300).to_string());
     let parameters = [("query", "orders_total"), ("start", start.as_str()), ("end", end.as_str())];
     let exemplars = get(&client, metrics, "/api/v1/query_exemplars", &parameters).await?;
-    ensure!(exemplars["data"][0]["exemplars"][0]["labels"]["trace_id"] == ID, "{exemplars}");
-    let trace = get(&client, traces, &format!("/api/v2/traces/{ID}"), &[]).await?;
+    ensure!(exemplars["data"][0]["exemplars"][0]["labels"]["trace_id"] == TRACE_ID, "{exemplars}");
+    let trace = get(&client, traces, &format!("/api/v2/traces/{TRACE_ID}"), &[]).await?;
     ensure!(link_target(sources, &traces["jsonData"]["serviceMap"], "prometheus")? == metrics);
     ensure!(traces["jsonData"]["streamingEnabled"]["search"] == true);
 
@@ -93,7 +92,7 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
         attributes.iter().find(|pair| pair["key"] == tag["key"]).context("no mapped attribute")?;
     let (label, value) = (tag["value"].as_str().context("no label")?, &attribute["value"]["stringValue"]);
     let query = format!(
-        "{{{label}={value}}} | label_format in_line=`{{{{ contains \"{ID}\" __line__ }}}}` | in_line=\"true\" or trace_id=\"{ID}\""
+        "{{{label}={value}}} | label_format in_line=`{{{{ contains \"{TRACE_ID}\" __line__ }}}}` | in_line=\"true\" or trace_id=\"{TRACE_ID}\""
     );
     let found = get(&client, logs, "/loki/api/v1/query_range", &[("query", query.as_str())]).await?;
     let stream = &found["data"]["result"][0];
@@ -108,7 +107,7 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
         );
     }
     let by_label = fields.iter().find(|field| field["matcherType"] == "label").context("no link by label")?;
-    ensure!(stream["stream"][by_label["matcherRegex"].as_str().context("no label")?] == ID, "{stream}");
+    ensure!(stream["stream"][by_label["matcherRegex"].as_str().context("no label")?] == TRACE_ID, "{stream}");
     ensure!(logs["jsonData"]["manageAlerts"] == false, "Grafana would list every rule twice");
     Ok(())
 }

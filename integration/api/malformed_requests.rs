@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
@@ -22,21 +22,21 @@ const ZSTD: (&str, &str) = ("Content-Encoding", "zstd");
 const BOMB_BYTES: usize = 1 << 30;
 
 fn gzip_bomb() -> Result<Vec<u8>> {
-    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     let zeros = vec![0; 1 << 20];
     for _ in 0..BOMB_BYTES >> 20 {
-        packed.write_all(&zeros)?;
+        encoder.write_all(&zeros)?;
     }
-    Ok(packed.finish()?)
+    Ok(encoder.finish()?)
 }
 
 fn zstd_bomb() -> Result<Vec<u8>> {
-    let mut packed = zstd::stream::Encoder::new(Vec::new(), 1)?;
+    let mut encoder = zstd::stream::Encoder::new(Vec::new(), 1)?;
     let zeros = vec![0; 1 << 20];
     for _ in 0..BOMB_BYTES >> 20 {
-        packed.write_all(&zeros)?;
+        encoder.write_all(&zeros)?;
     }
-    Ok(packed.finish()?)
+    Ok(encoder.finish()?)
 }
 
 /// Returns a Snappy block that declares 4 GiB but contains no data.
@@ -45,73 +45,76 @@ fn snappy_bomb() -> Vec<u8> {
 }
 
 /// Returns JSON that is nested deeply enough to overflow the stack of a recursive decoder.
-fn deep_json() -> String {
-    let deep = "{\"arrayValue\":{\"values\":[".repeat(20_000);
-    format!("{{\"resourceSpans\":[{{\"resource\":{{\"attributes\":[{{\"key\":\"a\",\"value\":{deep}")
+fn deeply_nested_json() -> String {
+    let nested = "{\"arrayValue\":{\"values\":[".repeat(20_000);
+    format!("{{\"resourceSpans\":[{{\"resource\":{{\"attributes\":[{{\"key\":\"a\",\"value\":{nested}")
 }
 
-async fn check(
-    client: &Client,
+async fn check_rejected(
+    client: &TestClient,
     path: &str,
     headers: &[(&str, &str)],
     body: Vec<u8>,
     expected: &[u16],
 ) -> Result<()> {
-    let what = format!("{path} {headers:?}, {} bytes", body.len());
-    let answer = client.post(path, headers, body).await.with_context(|| what.clone())?;
-    ensure!(expected.contains(&answer.status), "{what}: {} {}", answer.status, answer.text());
-    ensure!(!answer.body.is_empty(), "{what}: no text says why");
+    let description = format!("{path} {headers:?}, {} bytes", body.len());
+    let response = client.post(path, headers, body).await.with_context(|| description.clone())?;
+    ensure!(expected.contains(&response.status), "{description}: {} {}", response.status, response.text());
+    ensure!(!response.body.is_empty(), "{description}: the response has no error message");
     // The OTLP port has no health endpoint, so any response counts as proof that the server is running.
-    client.get("/", &[]).await.map(|_| ()).with_context(|| format!("after {what}"))
+    client.get("/", &[]).await.map(|_| ()).with_context(|| format!("after {description}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_bodies_get_an_error_and_nothing_falls() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
-    let (client, otlp) = (tricord.client(), Client::new(tricord.otlp_http()));
+async fn rejects_malformed_bodies_without_crashing() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    let (client, otlp) = (tricord.client(), TestClient::new(tricord.otlp_http()));
     client.import("before 1\n").await?;
     let garbage: Vec<u8> = (0..100_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
 
     let write = "/api/v1/write";
-    check(&client, write, &[PROTOBUF, SNAPPY], snappy_bomb(), &[400, 413]).await?;
-    check(&client, write, &[PROTOBUF, SNAPPY], garbage.clone(), &[400, 413]).await?;
-    check(&client, write, &[PROTOBUF, SNAPPY], snap::raw::Encoder::new().compress_vec(&garbage)?, &[400])
-        .await?;
-    check(&client, write, &[JSON, SNAPPY], vec![1], &[415]).await?;
-    check(&client, write, &[PROTOBUF, GZIP], vec![1], &[415]).await?;
+    check_rejected(&client, write, &[PROTOBUF, SNAPPY], snappy_bomb(), &[400, 413]).await?;
+    check_rejected(&client, write, &[PROTOBUF, SNAPPY], garbage.clone(), &[400, 413]).await?;
+    check_rejected(
+        &client,
+        write,
+        &[PROTOBUF, SNAPPY],
+        snap::raw::Encoder::new().compress_vec(&garbage)?,
+        &[400],
+    )
+    .await?;
+    check_rejected(&client, write, &[JSON, SNAPPY], vec![1], &[415]).await?;
+    check_rejected(&client, write, &[PROTOBUF, GZIP], vec![1], &[415]).await?;
     for path in ["/v1/metrics", "/v1/traces"] {
-        check(&otlp, path, &[PROTOBUF, GZIP], gzip_bomb()?, &[413]).await?;
-        check(&otlp, path, &[PROTOBUF, ZSTD], zstd_bomb()?, &[413]).await?;
-        check(&otlp, path, &[PROTOBUF], garbage.clone(), &[400]).await?;
-        check(&otlp, path, &[JSON], garbage.clone(), &[400]).await?;
-        check(&otlp, path, &[("Content-Type", "text/csv")], vec![b'a'], &[415]).await?;
-        check(&otlp, path, &[PROTOBUF, GZIP], garbage.clone(), &[400]).await?;
-        check(&otlp, path, &[PROTOBUF], vec![0; 80 << 20], &[413]).await?;
+        check_rejected(&otlp, path, &[PROTOBUF, GZIP], gzip_bomb()?, &[413]).await?;
+        check_rejected(&otlp, path, &[PROTOBUF, ZSTD], zstd_bomb()?, &[413]).await?;
+        check_rejected(&otlp, path, &[PROTOBUF], garbage.clone(), &[400]).await?;
+        check_rejected(&otlp, path, &[JSON], garbage.clone(), &[400]).await?;
+        check_rejected(&otlp, path, &[("Content-Type", "text/csv")], vec![b'a'], &[415]).await?;
+        check_rejected(&otlp, path, &[PROTOBUF, GZIP], garbage.clone(), &[400]).await?;
+        check_rejected(&otlp, path, &[PROTOBUF], vec![0; 80 << 20], &[413]).await?;
     }
-    check(&otlp, "/v1/traces", &[JSON], deep_json().into_bytes(), &[400]).await?;
-    check(&client, "/api/v1/import/prometheus", &[], b"} not { a metric\n".to_vec(), &[400]).await?;
-    let deep = "(".repeat(200_000);
-    let answer = client.post_form("/api/v1/query", &[("query", &deep)]).await?;
-    ensure!(answer.status == 400, "deep query: {} {}", answer.status, answer.text());
+    check_rejected(&otlp, "/v1/traces", &[JSON], deeply_nested_json().into_bytes(), &[400]).await?;
+    check_rejected(&client, "/api/v1/import/prometheus", &[], b"} not { a metric\n".to_vec(), &[400]).await?;
+    let nested = "(".repeat(200_000);
+    let response = client.post_form("/api/v1/query", &[("query", &nested)]).await?;
+    ensure!(response.status == 400, "deep query: {} {}", response.status, response.text());
 
-    half_sent(tricord.http())?;
-    ensure!(client.value("before", None).await? == 1.0, "what was there is still there");
+    check_truncated_body_rejected(tricord.http())?;
+    ensure!(client.value("before", None).await? == 1.0, "existing data was lost");
     Ok(())
 }
 
 /// Closes the connection in the middle of a request body, and checks that the request does not succeed.
-fn half_sent(address: &str) -> Result<()> {
+fn check_truncated_body_rejected(address: &str) -> Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\nhalf 1\n";
     stream.write_all(head.as_bytes())?;
     stream.shutdown(std::net::Shutdown::Write)?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // An error status and a closed connection are both acceptable.
-    let _ = stream.read_to_end(&mut answer);
-    ensure!(
-        !String::from_utf8_lossy(&answer).starts_with("HTTP/1.1 2"),
-        "half a body was taken for a whole one"
-    );
+    let _ = stream.read_to_end(&mut response);
+    ensure!(!String::from_utf8_lossy(&response).starts_with("HTTP/1.1 2"), "a truncated body was accepted");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
@@ -19,48 +19,50 @@ fn python() -> PathBuf {
 }
 
 /// Runs a client script that exports telemetry to `endpoint`, and returns its JSON output.
-pub(crate) fn send(script: &str, protocol: &str, endpoint: &str, service: &str) -> Result<Value> {
-    send_with(script, &[protocol, endpoint, service])
+pub(crate) fn run_sdk_script(script: &str, protocol: &str, endpoint: &str, service: &str) -> Result<Value> {
+    run_script(script, &[protocol, endpoint, service])
 }
 
 /// Runs a script in `integration/clients` with arbitrary arguments, and returns its JSON output.
-pub(crate) fn send_with(script: &str, arguments: &[&str]) -> Result<Value> {
+pub(crate) fn run_script(script: &str, arguments: &[&str]) -> Result<Value> {
     let script = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("integration/clients").join(script);
     let output = Command::new(python()).arg(script).args(arguments).output()?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "the SDK failed (run by `make test`, it has its packages): {told}");
-    ensure!(!told.contains("Failed to export"), "{told}");
-    serde_json::from_slice(&output.stdout).context("what the SDK printed")
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "the SDK script failed (`make test` installs its packages): {stderr}");
+    ensure!(!stderr.contains("Failed to export"), "{stderr}");
+    serde_json::from_slice(&output.stdout).context("cannot parse the output of the SDK script")
 }
 
-async fn check_metrics(client: &Client, service: &str) -> Result<()> {
-    let of = |name: &str, more: &str| format!("{name}{{job=\"{service}\",instance=\"sdk-1\"{more}}}");
+async fn check_metrics(client: &TestClient, service: &str) -> Result<()> {
+    let selector = |name: &str, extra_matchers: &str| {
+        format!("{name}{{job=\"{service}\",instance=\"sdk-1\"{extra_matchers}}}")
+    };
     let expected = [
-        (of("sdk_requests_total", ",code=\"200\""), 5.0),
-        (of("sdk_connections", ""), 3.0),
-        (of("sdk_temperature_celsius", ",room=\"kitchen\""), 21.5),
-        (of("sdk_duration_seconds_count", ""), 4.0),
-        (of("sdk_duration_seconds_sum", ""), 55.55),
-        (of("sdk_duration_seconds_bucket", ",le=\"1\""), 2.0),
-        (of("sdk_duration_seconds_bucket", ",le=\"+Inf\""), 4.0),
-        (format!("histogram_count({})", of("sdk_exponential_bytes", "")), 4.0),
-        (format!("histogram_sum({})", of("sdk_exponential_bytes", "")), 55.55),
-        (of("sdk_ticks_total", ""), 7.0),
-        (of("sdk_queue", ""), -2.0),
-        (of("sdk_load_ratio", ""), 0.25),
-        (of("sdk_delta_requests_total", ",code=\"200\""), 5.0),
-        (of("sdk_delta_duration_seconds_count", ""), 4.0),
-        (format!("histogram_count({})", of("sdk_delta_exponential_bytes", "")), 4.0),
-        (of("target_info", ",deployment_environment_name=\"test\""), 1.0),
+        (selector("sdk_requests_total", ",code=\"200\""), 5.0),
+        (selector("sdk_connections", ""), 3.0),
+        (selector("sdk_temperature_celsius", ",room=\"kitchen\""), 21.5),
+        (selector("sdk_duration_seconds_count", ""), 4.0),
+        (selector("sdk_duration_seconds_sum", ""), 55.55),
+        (selector("sdk_duration_seconds_bucket", ",le=\"1\""), 2.0),
+        (selector("sdk_duration_seconds_bucket", ",le=\"+Inf\""), 4.0),
+        (format!("histogram_count({})", selector("sdk_exponential_bytes", "")), 4.0),
+        (format!("histogram_sum({})", selector("sdk_exponential_bytes", "")), 55.55),
+        (selector("sdk_ticks_total", ""), 7.0),
+        (selector("sdk_queue", ""), -2.0),
+        (selector("sdk_load_ratio", ""), 0.25),
+        (selector("sdk_delta_requests_total", ",code=\"200\""), 5.0),
+        (selector("sdk_delta_duration_seconds_count", ""), 4.0),
+        (format!("histogram_count({})", selector("sdk_delta_exponential_bytes", "")), 4.0),
+        (selector("target_info", ",deployment_environment_name=\"test\""), 1.0),
     ];
     for (query, value) in expected {
         let found = client.value(&query, None).await.with_context(|| query.clone())?;
-        ensure!((found - value).abs() < 1e-9, "{query}: {found}, not {value}");
+        ensure!((found - value).abs() < 1e-9, "{query}: got {found}, expected {value}");
     }
     Ok(())
 }
 
-async fn check_trace(client: &Client, sent: &Value, service: &str) -> Result<()> {
+async fn check_trace(client: &TestClient, sent: &Value, service: &str) -> Result<()> {
     let id = sent["trace_id"].as_str().context("no trace id")?;
     let tempo = client.get(&format!("/tempo/api/traces/{id}"), &[]).await?.success()?.text();
     for name in ["GET /cart", "SELECT cart", "retry", "no such table", service] {
@@ -77,15 +79,16 @@ async fn check_trace(client: &Client, sent: &Value, service: &str) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_instrument_and_a_trace_arrive() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn ingests_all_sdk_instruments_and_a_trace() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let endpoints = [
         ("grpc", format!("http://{}", tricord.otlp_grpc())),
         ("http", format!("http://{}", tricord.otlp_http())),
     ];
     for (protocol, endpoint) in endpoints {
         let service = format!("cart-{protocol}");
-        let sent = tokio::task::block_in_place(|| send("otel_sdk.py", protocol, &endpoint, &service))?;
+        let sent =
+            tokio::task::block_in_place(|| run_sdk_script("otel_sdk.py", protocol, &endpoint, &service))?;
         check_metrics(&tricord.client(), &service).await.with_context(|| protocol)?;
         check_trace(&tricord.client(), &sent, &service).await.with_context(|| protocol)?;
     }

@@ -7,11 +7,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
-use super::{BINARY, LIMIT, backup, command, refused, restore, run, text};
+use super::{BINARY, TIMEOUT, backup, cluster_command, output_text, restore, restore_error, run};
 use crate::faults::oracle::now_ms;
-use crate::traces::span_metrics::{FAST, SPANS, counted_by_metrics, counted_by_traceql, send, traces};
+use crate::traces::span_metrics::{
+    SHORT_INTERVAL_FLAG, SPANS_PER_PURCHASE, metric_span_counts, purchase_traces, send_traces,
+    traceql_span_counts,
+};
 
 const TENANTS: [&str; 2] = ["default", "shop"];
 const TRACES_PER_BATCH: u32 = 20;
@@ -26,34 +29,35 @@ groups:
         expr: count(batch)
 ";
 
-fn flags(dir: &Path) -> Result<Vec<String>> {
+fn server_flags(dir: &Path) -> Result<Vec<String>> {
     let rules = dir.join("rules.yaml");
     std::fs::write(&rules, RULES)?;
-    let flags = [FAST, "--own-telemetry=true", "--own-telemetry-interval=1s"].map(str::to_owned);
+    let flags =
+        [SHORT_INTERVAL_FLAG, "--own-telemetry=true", "--own-telemetry-interval=1s"].map(str::to_owned);
     Ok([&flags[..], &[format!("--rule-files={}", rules.display())]].concat())
 }
 
 /// Writes one series, one log line and some traces.
-async fn write_batch(client: &Client, batch: u32) -> Result<()> {
-    let series = RemoteSeries::new("batch", &[("n", &batch.to_string())]).at(now_ms(), 1.0);
+async fn write_batch(client: &TestClient, batch: u32) -> Result<()> {
+    let series = RemoteSeries::new("batch", &[("n", &batch.to_string())]).with_sample(now_ms(), 1.0);
     client.remote_write(&[series]).await?;
     let line = [(now_ms() * 1_000_000).to_string(), format!("batch {batch}")];
     let push =
         json!({ "streams": [{ "stream": { "app": format!("app-{}", batch % 8) }, "values": [line] }] });
     let headers = [("Content-Type", "application/json")];
     client.post("/loki/api/v1/push", &headers, push.to_string()).await?.success()?;
-    send(client, &traces(batch * TRACES_PER_BATCH, TRACES_PER_BATCH)).await
+    send_traces(client, &purchase_traces(batch * TRACES_PER_BATCH, TRACES_PER_BATCH)).await
 }
 
 /// Takes a backup while all tenants write. Returns the number of batches acknowledged before it began.
-async fn backup_under_load(place: &Path, flags: Vec<String>) -> Result<u32> {
-    let source = Single::builder(BINARY).flags(flags).flags(["--shards=8"]).start().await?;
+async fn backup_under_load(location: &Path, flags: Vec<String>) -> Result<u32> {
+    let source = SingleProcess::builder(BINARY).flags(flags).flags(["--shards=8"]).start().await?;
     let (client, acknowledged) = (source.client(), Arc::new(AtomicU32::new(0)));
     let counter = Arc::clone(&acknowledged);
     let load = async {
         for batch in 0..2_000 {
             for tenant in TENANTS {
-                write_batch(&client.clone().tenant(tenant), batch).await?;
+                write_batch(&client.clone().with_tenant(tenant), batch).await?;
             }
             counter.store(batch + 1, Ordering::Release);
             // Paces the load, so that the size of the backup does not depend on the machine.
@@ -61,30 +65,30 @@ async fn backup_under_load(place: &Path, flags: Vec<String>) -> Result<u32> {
         }
         anyhow::bail!("the backup did not finish")
     };
-    let take = async {
-        eventually(LIMIT, || client.value("sum(traces_spanmetrics_calls_total)", None)).await?;
-        eventually(LIMIT, || client.value("batches:count", None)).await?;
+    let run_backup = async {
+        eventually(TIMEOUT, || client.value("sum(traces_spanmetrics_calls_total)", None)).await?;
+        eventually(TIMEOUT, || client.value("batches:count", None)).await?;
         let before = acknowledged.load(Ordering::Acquire);
         // At this rate, span metrics periods end between the copies of the first and the last shard.
-        backup(source.rpc(), place, &["--max-bytes-per-s=1MiB"]).await?;
+        backup(source.rpc(), location, &["--max-bytes-per-s=1MiB"]).await?;
         Ok(before)
     };
     tokio::select! {
         failed = load => failed,
-        before = take => before,
+        before = run_backup => before,
     }
 }
 
 /// Checks that acknowledged data is restored and that span metrics count every stored span once.
-async fn check_restored(client: &Client, batches: u32) -> Result<()> {
+async fn check_restored(client: &TestClient, batches: u32) -> Result<()> {
     for tenant in TENANTS {
-        let client = client.clone().tenant(tenant);
+        let client = client.clone().with_tenant(tenant);
         let series = client.value("count(last_over_time(batch[1h]))", None).await?;
         let query = [("query", r#"sum(count_over_time({app=~".+"}[1h]))"#)];
         let lines = client.api("/loki/api/v1/query", &query).await?;
         let lines: f64 = lines["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
-        let (stored, counted) = (counted_by_traceql(&client).await?, counted_by_metrics(&client).await?);
-        let span_batches = stored.values().sum::<f64>() / f64::from(TRACES_PER_BATCH * SPANS);
+        let (stored, counted) = (traceql_span_counts(&client).await?, metric_span_counts(&client).await?);
+        let span_batches = stored.values().sum::<f64>() / f64::from(TRACES_PER_BATCH * SPANS_PER_PURCHASE);
         let found = [series, lines, span_batches];
         ensure!(found.iter().all(|count| *count >= f64::from(batches)), "{tenant}: {found:?} of {batches}");
         ensure!(stored == counted, "{tenant}: stored spans are {stored:?}, span metrics are {counted:?}");
@@ -93,49 +97,50 @@ async fn check_restored(client: &Client, batches: u32) -> Result<()> {
 }
 
 /// Waits until rules and self-monitoring have written data.
-async fn wait_for_internal_writes(client: &Client) -> Result<()> {
-    eventually(LIMIT, || client.value("constant:one", None)).await?;
-    let own = client.clone().tenant("tricord");
-    eventually(LIMIT, || own.value(r#"count({__name__=~"tricord_.+"})"#, None)).await.map(drop)
+async fn wait_for_internal_writes(client: &TestClient) -> Result<()> {
+    eventually(TIMEOUT, || client.value("constant:one", None)).await?;
+    let self_monitoring = client.clone().with_tenant("tricord");
+    eventually(TIMEOUT, || self_monitoring.value(r#"count({__name__=~"tricord_.+"})"#, None)).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_backup_is_restored_without_special_flags() -> Result<()> {
+async fn restores_backup_taken_under_load() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (place, flags) = (dir.path().join("backup"), flags(dir.path())?);
-    let batches = backup_under_load(&place, flags.clone()).await?;
+    let (location, flags) = (dir.path().join("backup"), server_flags(dir.path())?);
+    let batches = backup_under_load(&location, flags.clone()).await?;
 
     // After a restart, the internal data is no longer in the WAL.
-    let mut single = Single::builder(BINARY).flags(flags.clone()).flags(["--shards=8"]).start().await?;
+    let mut single =
+        SingleProcess::builder(BINARY).flags(flags.clone()).flags(["--shards=8"]).start().await?;
     let client = single.client();
     wait_for_internal_writes(&client).await?;
     single.terminate().await?;
     single.restart().await?;
-    restore(single.rpc(), &place).await?;
-    eventually(LIMIT, || check_restored(&client, batches)).await.context("in one process")?;
-    let error = refused(single.rpc(), &place).await?;
+    restore(single.rpc(), &location).await?;
+    eventually(TIMEOUT, || check_restored(&client, batches)).await.context("in one process")?;
+    let error = restore_error(single.rpc(), &location).await?;
     ensure!(error.contains("needs an empty cluster"), "{error}");
     single.kill().await?;
 
-    let shape = Shape { metadata: 1, shards: 8, flags, ..Shape::default() };
+    let shape = ClusterTopology { metadata: 1, shards: 8, flags, ..ClusterTopology::default() };
     let mut cluster = LocalCluster::start(BINARY, &shape).await?;
     let (ingester, proxy, metadata) = (cluster.ingester()?, cluster.proxy()?, cluster.metadata_addresses());
     wait_for_internal_writes(&proxy).await?;
-    interrupt_restore(&cluster, &place).await?;
-    restore(&metadata, &place).await?;
-    eventually(LIMIT, || check_restored(&proxy, batches)).await.context("in a cluster")?;
+    interrupt_restore(&cluster, &location).await?;
+    restore(&metadata, &location).await?;
+    eventually(TIMEOUT, || check_restored(&proxy, batches)).await.context("in a cluster")?;
 
     // Clients and rules write again, and every replica has discarded its data from before the restore.
     let restored = proxy.value("count(last_over_time(batch[1h]))", None).await?;
-    eventually(LIMIT, || async { write_batch(&ingester, 5_000).await }).await?;
+    eventually(TIMEOUT, || async { write_batch(&ingester, 5_000).await }).await?;
     let restored_at_s = now_ms() / 1000;
     let rule_result = format!("timestamp(batches:count) > {restored_at_s}");
-    eventually(LIMIT, || proxy.value(&rule_result, None)).await?;
+    eventually(TIMEOUT, || proxy.value(&rule_result, None)).await?;
     ensure!(proxy.value("count(last_over_time(batch[1h]))", None).await? == restored + 1.0);
     for node in ["querier-1", "querier-2", "querier-3"] {
-        eventually(LIMIT, || crate::faults::healthy(&metadata)).await?;
+        eventually(TIMEOUT, || crate::faults::check_healthy(&metadata)).await?;
         cluster.kill(node).await?;
-        eventually(LIMIT, || check_restored(&proxy, batches))
+        eventually(TIMEOUT, || check_restored(&proxy, batches))
             .await
             .with_context(|| format!("without {node}"))?;
         cluster.restart(node).await?;
@@ -144,16 +149,17 @@ async fn a_live_backup_is_restored_without_special_flags() -> Result<()> {
 }
 
 /// Kills a restore after its first shard, and checks that the cluster serves nothing from the partial data.
-async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
+async fn interrupt_restore(cluster: &LocalCluster, location: &Path) -> Result<()> {
     let metadata = cluster.metadata_addresses();
-    let mut slow = command("restore", &metadata, "--from", place, &["--max-bytes-per-s=512KiB"]);
+    let mut slow = cluster_command("restore", &metadata, "--from", location, &["--max-bytes-per-s=512KiB"]);
     let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let nodes = cluster.members().filter(|member| member.role == "querier");
-    let nodes: Vec<Client> = nodes.map(|member| Client::new(&member.http)).collect();
-    let first_shard = eventually(LIMIT, || async {
+    let nodes: Vec<TestClient> = nodes.map(|member| TestClient::new(&member.http)).collect();
+    let first_shard = eventually(TIMEOUT, || async {
         let mut restored = 0.0;
         for node in &nodes {
-            restored += crate::metrics::prometheus_api::metric(node, "tricord_restored_shards_total").await?;
+            restored +=
+                crate::metrics::prometheus_api::sum_metric(node, "tricord_restored_shards_total").await?;
         }
         ensure!(restored > 0.0, "no shard is restored yet");
         Ok(())
@@ -165,7 +171,7 @@ async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
 
     let mut status = std::process::Command::new(BINARY);
     status.args(["cluster", "status", "--metadata", &metadata]);
-    let status = text(&run(status).await?);
+    let status = output_text(&run(status).await?);
     ensure!(status.contains("is being restored"), "{status}");
     let response = cluster.proxy()?.get("/api/v1/query", &[("query", "count(batch)")]).await?;
     ensure!(response.status == 503 && response.text().contains("being restored"), "{}", response.text());
@@ -175,14 +181,14 @@ async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_never_replaces_client_data() -> Result<()> {
+async fn restore_never_replaces_client_data() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let place = dir.path().join("backup");
-    let builder = Single::builder(BINARY).flags(flags(dir.path())?).flags(["--shards=2"]);
+    let location = dir.path().join("backup");
+    let builder = SingleProcess::builder(BINARY).flags(server_flags(dir.path())?).flags(["--shards=2"]);
     let mut single = builder.start().await?;
     let client = single.client();
     wait_for_internal_writes(&client).await?;
-    backup(single.rpc(), &place, &[]).await?;
+    backup(single.rpc(), &location, &[]).await?;
     client.import("kept 1").await?;
     // The write is first in memory, then in the WAL only, then in SST files only.
     for restart in ["none", "kill", "terminate"] {
@@ -194,7 +200,7 @@ async fn a_restore_never_replaces_client_data() -> Result<()> {
         if restart != "none" {
             single.restart().await?;
         }
-        let error = refused(single.rpc(), &place).await?;
+        let error = restore_error(single.rpc(), &location).await?;
         ensure!(error.contains("needs an empty cluster"), "after {restart}: {error}");
         ensure!(client.value("kept", None).await? == 1.0);
     }

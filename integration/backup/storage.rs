@@ -4,32 +4,32 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, Process, RemoteSeries, Single, eventually, free_ports};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
-use super::{BINARY, LIMIT, check, command, run, text};
+use super::{BINARY, TIMEOUT, check_command, cluster_command, output_text, run};
 use crate::faults::oracle::now_ms;
 
 const USER: &str = "backup-user";
-const SECRET: &str = "backup-secret-1";
+const SECRET_KEY: &str = "backup-secret-1";
 const BUCKET: &str = "backups";
 
 /// A MinIO process that starts with one empty bucket.
-struct Storage {
-    _process: Process,
+struct MinioServer {
+    _process: TestProcess,
     address: String,
     data: PathBuf,
 }
 
-impl Storage {
+impl MinioServer {
     async fn start(dir: &Path) -> Result<Self> {
-        let cache =
-            std::env::var("TRICORD_CACHE").context("run by `make test`, which installs the server")?;
+        let cache = std::env::var("TRICORD_CACHE")
+            .context("TRICORD_CACHE is not set; run `make test`, which installs MinIO")?;
         let server = format!("{cache}/s3/bin/minio");
         let [port] = free_ports::<1>()?;
         let (address, data) = (format!("127.0.0.1:{port}"), dir.join("storage"));
         std::fs::create_dir_all(data.join(BUCKET))?;
         let settings =
-            [("ROOT_USER", USER), ("ROOT_PASSWORD", SECRET), ("UPDATE", "off"), ("BROWSER", "off")];
+            [("ROOT_USER", USER), ("ROOT_PASSWORD", SECRET_KEY), ("UPDATE", "off"), ("BROWSER", "off")];
         let mut args: Vec<String> =
             settings.iter().map(|(name, value)| format!("MINIO_{name}={value}")).collect();
         args.extend([
@@ -38,9 +38,10 @@ impl Storage {
             format!("--address={address}"),
             data.display().to_string(),
         ]);
-        let process = Process::start_as_given("minio", Path::new("env"), &args, &dir.join("storage.log"))?;
-        let client = Client::new(&address);
-        eventually(LIMIT, async || {
+        let process =
+            TestProcess::start_with_exact_args("minio", Path::new("env"), &args, &dir.join("storage.log"))?;
+        let client = TestClient::new(&address);
+        eventually(TIMEOUT, async || {
             client.get("/minio/health/live", &[]).await?.success()?;
             Ok(())
         })
@@ -58,65 +59,70 @@ impl Storage {
         run(command).await
     }
 
-    async fn succeeds(&self, command: Command) -> Result<String> {
-        let output = self.run(command, SECRET).await?;
-        ensure!(output.status.success(), "{}", text(&output));
-        Ok(text(&output))
+    async fn run_ok(&self, command: Command) -> Result<String> {
+        let output = self.run(command, SECRET_KEY).await?;
+        ensure!(output.status.success(), "{}", output_text(&output));
+        Ok(output_text(&output))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO, which make test installs and uses where there is micromamba"]
-async fn object_storage_keeps_backups_as_a_directory_does() -> Result<()> {
+#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+async fn backs_up_and_restores_with_object_storage() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let storage = Storage::start(dir.path()).await?;
-    let single = Single::builder(BINARY).flags(["--shards=2"]).start().await?;
+    let storage = MinioServer::start(dir.path()).await?;
+    let single = SingleProcess::builder(BINARY).flags(["--shards=2"]).start().await?;
     let write = async |name: &str| {
-        let one = |n: i64| {
+        let series_for = |n: i64| {
             let series = RemoteSeries::new(name, &[("instance", &n.to_string())]);
-            (0..100).fold(series, |series, i| series.at(now_ms() - i * 1_000, (n * i) as f64 / 3.0))
+            (0..100).fold(series, |series, i| series.with_sample(now_ms() - i * 1_000, (n * i) as f64 / 3.0))
         };
-        single.client().remote_write(&(0..100).map(one).collect::<Vec<_>>()).await
+        single.client().remote_write(&(0..100).map(series_for).collect::<Vec<_>>()).await
     };
-    let place = PathBuf::from(format!("s3://{BUCKET}/a/b"));
-    let backup = || command("backup", single.rpc(), "--into", &place, &[]);
+    let location = PathBuf::from(format!("s3://{BUCKET}/a/b"));
+    let backup = || cluster_command("backup", single.rpc(), "--into", &location, &[]);
     write("first").await?;
-    storage.succeeds(backup()).await?;
+    storage.run_ok(backup()).await?;
     write("second").await?;
-    let told = storage.succeeds(backup()).await?;
-    ensure!(told.contains("in s3://backups/a/b: 2 shards"), "{told}");
+    let printed = storage.run_ok(backup()).await?;
+    ensure!(printed.contains("in s3://backups/a/b: 2 shards"), "{printed}");
 
     let mut list = Command::new(BINARY);
-    list.args(["cluster", "backups", "--in"]).arg(&place);
-    let told = storage.succeeds(list).await?;
-    let names: Vec<&str> = told.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
-    ensure!(names.len() == 2, "{told}");
-    let told = storage.succeeds(check(&place)).await?;
-    ensure!(told.contains("2 backups") && told.contains("nothing is damaged"), "{told}");
+    list.args(["cluster", "backups", "--in"]).arg(&location);
+    let printed = storage.run_ok(list).await?;
+    let names: Vec<&str> = printed.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
+    ensure!(names.len() == 2, "{printed}");
+    let printed = storage.run_ok(check_command(&location)).await?;
+    ensure!(printed.contains("2 backups") && printed.contains("no corruption found"), "{printed}");
 
-    for (from, second) in [(place.join(names[0]), 0), (place.clone(), 100)] {
-        let empty = Single::builder(BINARY).flags(["--shards=2"]).start().await?;
-        storage.succeeds(command("restore", empty.rpc(), "--from", &from, &[])).await?;
+    for (from, second_count) in [(location.join(names[0]), 0), (location.clone(), 100)] {
+        let empty = SingleProcess::builder(BINARY).flags(["--shards=2"]).start().await?;
+        storage.run_ok(cluster_command("restore", empty.rpc(), "--from", &from, &[])).await?;
         ensure!(empty.client().query("first", None).await?.len() == 100);
-        ensure!(empty.client().query("second", None).await?.len() == second);
+        ensure!(empty.client().query("second", None).await?.len() == second_count);
     }
 
     // Expired backups and their files are deleted from object storage too.
-    let told = storage.succeeds(command("backup", single.rpc(), "--into", &place, &["--keep=1"])).await?;
-    ensure!(told.contains("2 older backups removed"), "{told}");
-    storage.succeeds(check(&place)).await?;
+    let printed =
+        storage.run_ok(cluster_command("backup", single.rpc(), "--into", &location, &["--keep=1"])).await?;
+    ensure!(printed.contains("2 older backups removed"), "{printed}");
+    storage.run_ok(check_command(&location)).await?;
 
     // Error messages do not contain the secret key.
     let output = storage.run(backup(), "another-secret").await?;
-    let told = text(&output);
-    ensure!(!output.status.success() && told.contains("cannot look at s3://backups/a/b"), "{told}");
-    ensure!(!told.contains("another-secret"), "{told}");
+    let printed = output_text(&output);
+    ensure!(!output.status.success() && printed.contains("cannot list s3://backups/a/b"), "{printed}");
+    ensure!(!printed.contains("another-secret"), "{printed}");
 
     // A missing object is reported. MinIO stores each object as a directory.
-    let part = super::parts(&storage.data.join(BUCKET).join("a/b"))?.pop().context("a file")?;
+    let part = super::part_files(&storage.data.join(BUCKET).join("a/b"))?.pop().context("no part file")?;
     std::fs::remove_dir_all(&part)?;
-    let output = storage.run(check(&place), SECRET).await?;
-    let name = part.file_name().context("a name")?.to_string_lossy().into_owned();
-    ensure!(output.status.code() == Some(1) && text(&output).contains(&name), "{}", text(&output));
+    let output = storage.run(check_command(&location), SECRET_KEY).await?;
+    let name = part.file_name().context("no file name")?.to_string_lossy().into_owned();
+    ensure!(
+        output.status.code() == Some(1) && output_text(&output).contains(&name),
+        "{}",
+        output_text(&output)
+    );
     Ok(())
 }

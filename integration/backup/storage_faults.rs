@@ -12,16 +12,16 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tricord_testkit::{RemoteSeries, Single};
+use tricord_testkit::{RemoteSeries, SingleProcess};
 
-use super::{BINARY, command, run, text};
+use super::{BINARY, cluster_command, output_text, run};
 use crate::faults::oracle::now_ms;
 
 /// Consecutive errors that exhaust the storage client's own retries.
 const OUTAGE_REQUESTS: usize = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Operation {
+enum S3Operation {
     List,
     Delete,
     PutPart,
@@ -32,7 +32,7 @@ enum Operation {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum InjectedFault {
     Unavailable,
     Stall,
 }
@@ -43,18 +43,18 @@ struct MockBucket {
     objects: BTreeMap<String, Bytes>,
     downloaded: BTreeSet<String>,
     /// The faults for the next requests of each operation.
-    faults: HashMap<Operation, VecDeque<Fault>>,
+    faults: HashMap<S3Operation, VecDeque<InjectedFault>>,
 }
 
 impl MockBucket {
-    fn next_fault(&mut self, method: &Method, key: &str) -> Option<Fault> {
+    fn next_fault(&mut self, method: &Method, key: &str) -> Option<InjectedFault> {
         let operation = match method.as_str() {
-            "GET" if key.is_empty() => Operation::List,
-            "POST" => Operation::Delete,
-            _ if !key.ends_with(".part") => Operation::Other,
-            "PUT" => Operation::PutPart,
-            _ if self.downloaded.contains(key) => Operation::SendPart,
-            _ => Operation::VerifyPart,
+            "GET" if key.is_empty() => S3Operation::List,
+            "POST" => S3Operation::Delete,
+            _ if !key.ends_with(".part") => S3Operation::Other,
+            "PUT" => S3Operation::PutPart,
+            _ if self.downloaded.contains(key) => S3Operation::SendPart,
+            _ => S3Operation::VerifyPart,
         };
         self.faults.get_mut(&operation)?.pop_front()
     }
@@ -92,8 +92,8 @@ impl MockBucket {
         for (key, data) in &self.objects {
             let Some(rest) = key.strip_prefix(prefix) else { continue };
             entries.insert(match rest.split_once('/').filter(|_| has_delimiter) {
-                Some((folder, _)) => {
-                    format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
+                Some((directory, _)) => {
+                    format!("<CommonPrefixes><Prefix>{prefix}{directory}/</Prefix></CommonPrefixes>")
                 }
                 None => format!(
                     "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>{now}</LastModified></Contents>",
@@ -115,13 +115,13 @@ async fn handle(
     let key = uri.path().trim_start_matches("/bucket").trim_start_matches('/');
     let fault = bucket.lock().next_fault(&method, key);
     match fault {
-        Some(Fault::Unavailable) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-        Some(Fault::Stall) => std::future::pending::<Response>().await,
+        Some(InjectedFault::Unavailable) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        Some(InjectedFault::Stall) => std::future::pending::<Response>().await,
         None => bucket.lock().respond(&method, key, &query, body),
     }
 }
 
-async fn succeeds(mut command: Command, endpoint: &str) -> Result<()> {
+async fn run_expecting_retries(mut command: Command, endpoint: &str) -> Result<()> {
     command
         .env("AWS_ENDPOINT", endpoint)
         .env("AWS_REGION", "us-east-1")
@@ -129,23 +129,23 @@ async fn succeeds(mut command: Command, endpoint: &str) -> Result<()> {
         .env("AWS_SECRET_ACCESS_KEY", "secret")
         .env("NO_PROXY", "127.0.0.1");
     let output = run(command).await?;
-    ensure!(output.status.success() && text(&output).contains("retrying"), "{}", text(&output));
+    ensure!(output.status.success() && output_text(&output).contains("retrying"), "{}", output_text(&output));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_and_restore_survive_errors_stalls_and_a_directory_marker() -> Result<()> {
-    let outage = VecDeque::from([Fault::Unavailable; OUTAGE_REQUESTS]);
-    let stall = VecDeque::from([Fault::Stall]);
+    let outage = VecDeque::from([InjectedFault::Unavailable; OUTAGE_REQUESTS]);
+    let stall = VecDeque::from([InjectedFault::Stall]);
     let bucket = Arc::new(Mutex::new(MockBucket {
         // The S3 console creates this object to represent a new directory.
         objects: BTreeMap::from([("prefix/".to_owned(), Bytes::new())]),
         faults: HashMap::from([
-            (Operation::List, outage.clone()),
-            (Operation::PutPart, stall.clone()),
-            (Operation::Delete, outage.clone()),
-            (Operation::VerifyPart, outage),
-            (Operation::SendPart, stall),
+            (S3Operation::List, outage.clone()),
+            (S3Operation::PutPart, stall.clone()),
+            (S3Operation::Delete, outage.clone()),
+            (S3Operation::VerifyPart, outage),
+            (S3Operation::SendPart, stall),
         ]),
         ..MockBucket::default()
     }));
@@ -154,17 +154,19 @@ async fn backup_and_restore_survive_errors_stalls_and_a_directory_marker() -> Re
     let router = Router::new().fallback(handle).with_state(bucket.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
 
-    let place = Path::new("s3://bucket/prefix");
-    let source = Single::builder(BINARY).flags(["--shards=1"]).start().await?;
+    let location = Path::new("s3://bucket/prefix");
+    let source = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
     let written_ms = now_ms();
     source
         .client()
-        .remote_write(&[RemoteSeries::new("orders", &[("shop", "a")]).at(written_ms, 7.0)])
+        .remote_write(&[RemoteSeries::new("orders", &[("shop", "a")]).with_sample(written_ms, 7.0)])
         .await?;
-    succeeds(command("backup", source.rpc(), "--into", place, &[]), &endpoint).await?;
+    run_expecting_retries(cluster_command("backup", source.rpc(), "--into", location, &[]), &endpoint)
+        .await?;
 
-    let target = Single::builder(BINARY).flags(["--shards=1"]).start().await?;
-    succeeds(command("restore", target.rpc(), "--from", place, &[]), &endpoint).await?;
+    let target = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
+    run_expecting_retries(cluster_command("restore", target.rpc(), "--from", location, &[]), &endpoint)
+        .await?;
     ensure!(target.client().query("orders", Some(written_ms as f64 / 1000.0 + 1.0)).await?.len() == 1);
 
     let bucket = bucket.lock();

@@ -4,24 +4,24 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
 
-use super::oracle::{Writer, acknowledges, written};
-use super::{BINARY, LIMIT, faces, healthy, status};
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy};
 
 /// Duration of each clock offset. It exceeds every lease and the timeout after which a node is considered
 /// dead.
-const OFF: Duration = Duration::from_secs(5);
+const SKEW_DURATION: Duration = Duration::from_secs(5);
 
 /// Finds libfaketime, which changes the wall clock that a process sees.
-fn library() -> Result<PathBuf> {
-    let folders = std::fs::read_dir("/usr/lib")?.flatten().map(|entry| entry.path().join("faketime"));
-    let found = folders.map(|folder| folder.join("libfaketimeMT.so.1")).find(|path| path.exists());
+fn libfaketime_path() -> Result<PathBuf> {
+    let directories = std::fs::read_dir("/usr/lib")?.flatten().map(|entry| entry.path().join("faketime"));
+    let found = directories.map(|directory| directory.join("libfaketimeMT.so.1")).find(|path| path.exists());
     found.context("libfaketime is missing: make test installs it (Debian's package faketime)")
 }
 
-async fn epochs(metadata: &str) -> Result<Vec<u64>> {
-    let status = status(metadata).await?;
+async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
+    let status = cluster_status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
     shards.iter().map(|shard| shard["epoch"].as_u64().context("no epoch")).collect()
 }
@@ -29,45 +29,48 @@ async fn epochs(metadata: &str) -> Result<Vec<u64>> {
 /// Leases and heartbeats use monotonic clocks, so no primary changes, queries keep working and no data is
 /// lost. A primary whose clock lags rejects current samples as being in the future.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wall_clock_that_jumps_changes_no_lease() -> Result<()> {
-    let library = library()?;
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
+    let library = libfaketime_path()?;
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let clock = cluster.data_dir().join("clock");
     std::fs::write(&clock, "+0\n")?;
-    let by = [
+    let wrapper = [
         "env".to_owned(),
         format!("LD_PRELOAD={}", library.display()),
         format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
         "FAKETIME_NO_CACHE=1".to_owned(),
     ];
-    let by: Vec<&str> = by.iter().map(String::as_str).collect();
+    let wrapper: Vec<&str> = wrapper.iter().map(String::as_str).collect();
     // The nodes that restart last hand their shards over to the node whose clock will jump.
-    for (name, jumps) in
+    for (name, has_fake_clock) in
         [("metadata-1", true), ("querier-2", true), ("querier-3", false), ("querier-1", false)]
     {
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
         cluster.process(name)?.terminate(Duration::from_secs(60)).await?;
-        cluster.restart_with(name, if jumps { &by } else { &[] }, &[]).await?;
+        cluster.restart_with(name, if has_fake_clock { &wrapper } else { &[] }, &[]).await?;
     }
-    eventually(LIMIT, || healthy(&metadata)).await?;
-    let writer = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
-    let before = epochs(&metadata).await?;
-    for off in ["+3600", "-3600", "+0"] {
-        std::fs::write(&clock, format!("{off}\n"))?;
-        let began = Instant::now();
-        while began.elapsed() < OFF {
-            let asked = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?;
-            let asked = asked.success().with_context(|| format!("{off} s"))?.json()?;
-            ensure!(asked.get("warnings").is_none(), "{off} s: {asked}");
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+    let writer = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let before = shard_epochs(&metadata).await?;
+    for offset in ["+3600", "-3600", "+0"] {
+        std::fs::write(&clock, format!("{offset}\n"))?;
+        let started = Instant::now();
+        while started.elapsed() < SKEW_DURATION {
+            let response = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?;
+            let response = response.success().with_context(|| format!("{offset} s"))?.json()?;
+            ensure!(response.get("warnings").is_none(), "{offset} s: {response}");
         }
-        ensure!(epochs(&metadata).await? == before, "{off} s: shards have changed hands");
+        ensure!(shard_epochs(&metadata).await? == before, "{offset} s: a shard epoch changed");
     }
-    eventually(LIMIT, || acknowledges(&ingester)).await?;
-    let written = writer.finish().await?;
-    ensure!(!written.refusals.is_empty(), "the clock of a primary was never behind: it does not jump here");
-    written.check_kept(&proxy).await
+    eventually(TIMEOUT, || write_probe(&ingester)).await?;
+    let ack_log = writer.finish().await?;
+    ensure!(
+        !ack_log.errors.is_empty(),
+        "no write was rejected, so the fake clock had no effect on any primary"
+    );
+    ack_log.check_stored(&proxy).await
 }

@@ -3,27 +3,27 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::oracle::{Writer, written};
-use super::{BINARY, LIMIT, faces, healthy};
+use super::oracle::{OracleWriter, check_readable};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
-fn sorted_files(node: &Path) -> Result<Vec<PathBuf>> {
+fn sst_files(node: &Path) -> Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(node.join("store/rocks"))?.flatten().map(|entry| entry.path());
-    Ok(files.filter(|path| path.extension().is_some_and(|end| end == "sst")).collect())
+    Ok(files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect())
 }
 
 /// Flips bits in the first half of an SST file, which holds the samples and log records of several shards.
-fn flip(path: &Path) -> Result<()> {
+fn flip_bits(path: &Path) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
-    let part = bytes.len() / 16;
-    for at in 1..8 {
-        *bytes.get_mut(at * part).context("an empty file")? ^= 0x40;
+    let stride = bytes.len() / 16;
+    for index in 1..8 {
+        *bytes.get_mut(index * stride).context("the file is empty")? ^= 0x40;
     }
     Ok(std::fs::write(path, bytes)?)
 }
 
-async fn metric(node: &Client, name: &str) -> Result<f64> {
+async fn metric_value(node: &TestClient, name: &str) -> Result<f64> {
     let text = node.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
     Ok(line.trim().parse()?)
@@ -31,75 +31,75 @@ async fn metric(node: &Client, name: &str) -> Result<f64> {
 
 /// Other replicas serve the queries, and the corrupt node resyncs from them.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_flipped_bytes_serves_nothing_wrong_and_is_copied_again() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn node_with_corrupt_sst_files_never_serves_bad_data_and_resyncs() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester);
-    eventually(LIMIT, || written(proxy.clone())).await?;
-    let written = writer.finish().await?;
+    let writer = OracleWriter::start(ingester);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let ack_log = writer.finish().await?;
     // The flush moves all data that the oracle queries into SST files, and the compaction also flushes the
     // shard state.
-    for what in ["flush", "merge"] {
-        proxy.post(&format!("/api/v1/admin/{what}"), &[], Vec::new()).await?.success()?;
+    for operation in ["flush", "merge"] {
+        proxy.post(&format!("/api/v1/admin/{operation}"), &[], Vec::new()).await?.success()?;
     }
     cluster.kill("querier-3").await?;
-    let files = sorted_files(&cluster.data_dir().join("querier-3"))?;
-    ensure!(!files.is_empty(), "nothing was written out");
-    files.iter().try_for_each(|path| flip(path))?;
-    cluster.start_again("querier-3", &[], &[])?;
-    let node = Client::new(&cluster.member("querier-3")?.http);
-    eventually(LIMIT, || written.check_kept(&proxy)).await?;
-    let found = async || {
+    let files = sst_files(&cluster.data_dir().join("querier-3"))?;
+    ensure!(!files.is_empty(), "no SST file was written");
+    files.iter().try_for_each(|path| flip_bits(path))?;
+    cluster.respawn("querier-3", &[], &[])?;
+    let node = TestClient::new(&cluster.member("querier-3")?.http);
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
+    let check_resynced = async || {
         // Every query must be correct. Eventually one reaches the corrupt replica, which then detects the
         // corruption.
-        written.check_kept(&proxy).await?;
-        let renewed = metric(&node, "tricord_replication_renewed_total ").await?;
-        ensure!(renewed > 0.0, "nothing is copied again yet");
+        ack_log.check_stored(&proxy).await?;
+        let resyncs = metric_value(&node, "tricord_replication_renewed_total ").await?;
+        ensure!(resyncs > 0.0, "no shard has been resynced yet");
         Ok(())
     };
-    eventually(LIMIT, found).await?;
-    eventually(LIMIT, || healthy(&metadata)).await?;
-    written.check_kept(&proxy).await
+    eventually(TIMEOUT, check_resynced).await?;
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+    ack_log.check_stored(&proxy).await
 }
 
 /// Missing SST files prevent neither a restart nor a resync. This includes the files that RocksDB flushes on
 /// its own, which it never drops automatically.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_the_files_that_rocksdb_wrote_itself_is_copied_again() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn node_with_missing_sst_files_starts_and_resyncs() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester);
-    eventually(LIMIT, || written(proxy.clone())).await?;
-    let written = writer.finish().await?;
-    for what in ["flush", "merge"] {
-        proxy.post(&format!("/api/v1/admin/{what}"), &[], Vec::new()).await?.success()?;
+    let writer = OracleWriter::start(ingester);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let ack_log = writer.finish().await?;
+    for operation in ["flush", "merge"] {
+        proxy.post(&format!("/api/v1/admin/{operation}"), &[], Vec::new()).await?.success()?;
     }
     let dir = cluster.data_dir().join("querier-3");
-    let mut kept: Vec<PathBuf> = Vec::new();
+    let mut retained: Vec<PathBuf> = Vec::new();
     // The first round deletes all SST files. The resync then writes tombstones for the old data, which
     // RocksDB flushes at the next start. The second round deletes only those new files.
     for round in 0..2 {
         cluster.kill("querier-3").await?;
         let lost: Vec<PathBuf> =
-            sorted_files(&dir)?.into_iter().filter(|path| !kept.contains(path)).collect();
-        ensure!(!lost.is_empty(), "nothing was written out in round {round}");
+            sst_files(&dir)?.into_iter().filter(|path| !retained.contains(path)).collect();
+        ensure!(!lost.is_empty(), "no new SST file was written in round {round}");
         lost.iter().try_for_each(std::fs::remove_file)?;
-        cluster.start_again("querier-3", &[], &[])?;
-        let node = Client::new(&cluster.member("querier-3")?.http);
-        let copied = async || {
-            written.check_kept(&proxy).await?;
-            let renewed = metric(&node, "tricord_replication_renewed_total ").await?;
-            ensure!(renewed > 0.0, "nothing is copied again yet in round {round}");
+        cluster.respawn("querier-3", &[], &[])?;
+        let node = TestClient::new(&cluster.member("querier-3")?.http);
+        let check_resynced = async || {
+            ack_log.check_stored(&proxy).await?;
+            let resyncs = metric_value(&node, "tricord_replication_renewed_total ").await?;
+            ensure!(resyncs > 0.0, "no shard has been resynced yet in round {round}");
             Ok(())
         };
-        eventually(LIMIT, copied).await?;
-        eventually(LIMIT, || healthy(&metadata)).await?;
-        kept = sorted_files(&dir)?;
+        eventually(TIMEOUT, check_resynced).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+        retained = sst_files(&dir)?;
         cluster.kill("querier-3").await?;
         cluster.restart("querier-3").await?;
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    written.check_kept(&proxy).await
+    ack_log.check_stored(&proxy).await
 }

@@ -9,62 +9,66 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::time::{sleep, sleep_until};
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
 use super::oracle::now_ms;
 
-pub(crate) const LINES_PER_S: f64 = 1_000.0;
+pub(crate) const DEFAULT_LINES_PER_S: f64 = 1_000.0;
 /// Lines are distributed round-robin over this many streams, which cover several shards.
 const STREAMS: u64 = 12;
 /// Normal number of lines per request. A sender that lags its target rate sends up to [`MAX_BATCH_LINES`].
-const TOGETHER: u64 = 48;
-const MOST_TOGETHER: u64 = 4_800;
+const MIN_BATCH_LINES: u64 = 48;
+const MAX_BATCH_LINES: u64 = 4_800;
 /// Timestamp increment between lines. Every fourth line repeats the timestamp of the previous line.
 const STEP_NS: i64 = 1_000;
 /// Lines that one verification query covers. It is below [`QUERY_LIMIT`], so that duplicates are visible.
-const CHUNK: u64 = 4_000;
-const MOST_ANSWERED: &str = "5000";
-const AGAIN: Duration = Duration::from_millis(50);
+const LINES_PER_QUERY: u64 = 4_000;
+const QUERY_LIMIT: &str = "5000";
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-static SENDERS: AtomicU64 = AtomicU64::new(0);
+static NEXT_RUN_ID: AtomicU64 = AtomicU64::new(0);
 
 /// Records which lines one sender has sent and which were acknowledged.
 #[derive(Debug)]
-pub(crate) struct Lines {
+pub(crate) struct LineOracle {
     start_ms: i64,
     /// A label value that distinguishes this sender's streams from those of other senders.
-    run: String,
+    run_id: String,
     /// All lines with a lower number were acknowledged.
-    pub(crate) taken: u64,
+    pub(crate) acknowledged: u64,
     /// The number of subsequent lines that were sent without an acknowledgement. They may or may not be
     /// stored.
-    unsure: u64,
+    unacknowledged: u64,
     /// The errors of failed attempts.
-    pub(crate) refusals: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
-impl Lines {
+impl LineOracle {
     /// Sends `lines_per_s` lines per second until `stop` is set.
-    pub(crate) async fn send(client: Client, lines_per_s: f64, stop: Arc<AtomicBool>) -> Self {
-        let run = SENDERS.fetch_add(1, Ordering::Relaxed).to_string();
-        let mut lines = Self { start_ms: now_ms(), run, taken: 0, unsure: 0, refusals: Vec::new() };
-        let began = Instant::now();
+    pub(crate) async fn send(client: TestClient, lines_per_s: f64, stop: Arc<AtomicBool>) -> Self {
+        let run_id = NEXT_RUN_ID.fetch_add(1, Ordering::Relaxed).to_string();
+        let mut oracle =
+            Self { start_ms: now_ms(), run_id, acknowledged: 0, unacknowledged: 0, errors: Vec::new() };
+        let started = Instant::now();
         while !stop.load(Ordering::Relaxed) {
-            let next_at = Duration::from_secs_f64((lines.taken + TOGETHER) as f64 / lines_per_s);
-            sleep_until((began + next_at).into()).await;
-            let due = (began.elapsed().as_secs_f64() * lines_per_s) as u64;
-            lines.unsure = due.saturating_sub(lines.taken).clamp(TOGETHER, MOST_TOGETHER);
-            let body = lines.request(lines.taken..lines.taken + lines.unsure).to_string();
+            let next_at =
+                Duration::from_secs_f64((oracle.acknowledged + MIN_BATCH_LINES) as f64 / lines_per_s);
+            sleep_until((started + next_at).into()).await;
+            let due = (started.elapsed().as_secs_f64() * lines_per_s) as u64;
+            oracle.unacknowledged =
+                due.saturating_sub(oracle.acknowledged).clamp(MIN_BATCH_LINES, MAX_BATCH_LINES);
+            let body =
+                oracle.request(oracle.acknowledged..oracle.acknowledged + oracle.unacknowledged).to_string();
             while let Err(error) = push(&client, &body).await {
-                lines.refusals.push(format!("{error:#}"));
+                oracle.errors.push(format!("{error:#}"));
                 if stop.load(Ordering::Relaxed) {
-                    return lines;
+                    return oracle;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_BACKOFF).await;
             }
-            lines.taken += std::mem::take(&mut lines.unsure);
+            oracle.acknowledged += std::mem::take(&mut oracle.unacknowledged);
         }
-        lines
+        oracle
     }
 
     /// Returns the timestamp of line `number`.
@@ -76,9 +80,10 @@ impl Lines {
     fn request(&self, numbers: Range<u64>) -> Value {
         let stream = |stream: u64| {
             // Assign groups of four, so that lines with equal timestamps are in the same stream.
-            let of_stream = numbers.clone().filter(|number| number / 4 % STREAMS == stream);
-            let values = of_stream.map(|number| json!([self.time_ns(number).to_string(), text(number)]));
-            let labels = json!({"app": "oracle", "run": self.run, "part": stream.to_string()});
+            let stream_numbers = numbers.clone().filter(|number| number / 4 % STREAMS == stream);
+            let values =
+                stream_numbers.map(|number| json!([self.time_ns(number).to_string(), line_text(number)]));
+            let labels = json!({"app": "oracle", "run": self.run_id, "part": stream.to_string()});
             json!({"stream": labels, "values": values.collect::<Vec<_>>()})
         };
         json!({"streams": (0..STREAMS).map(stream).collect::<Vec<_>>()})
@@ -86,17 +91,17 @@ impl Lines {
 
     /// Checks that every acknowledged line is stored exactly once with its timestamp, and that there are no
     /// unexpected lines.
-    pub(crate) async fn check_kept(&self, client: &Client) -> Result<()> {
-        ensure!(self.taken > 0, "no line was acknowledged: {:?}", self.refusals.first());
-        let sent = self.taken + self.unsure;
-        for from in (0..sent).step_by(CHUNK as usize) {
-            self.check_chunk(client, from..(from + CHUNK).min(sent)).await?;
+    pub(crate) async fn check_stored(&self, client: &TestClient) -> Result<()> {
+        ensure!(self.acknowledged > 0, "no line was acknowledged: {:?}", self.errors.first());
+        let sent = self.acknowledged + self.unacknowledged;
+        for from in (0..sent).step_by(LINES_PER_QUERY as usize) {
+            self.check_chunk(client, from..(from + LINES_PER_QUERY).min(sent)).await?;
         }
         Ok(())
     }
 
-    async fn check_chunk(&self, client: &Client, numbers: Range<u64>) -> Result<()> {
-        let query = format!("{{app=\"oracle\", run=\"{}\"}}", self.run);
+    async fn check_chunk(&self, client: &TestClient, numbers: Range<u64>) -> Result<()> {
+        let query = format!("{{app=\"oracle\", run=\"{}\"}}", self.run_id);
         // A chunk starts at a multiple of four, so its first line never shares a timestamp with the previous
         // chunk.
         let end_ns = self.start_ms * 1_000_000 + numbers.end as i64 * STEP_NS;
@@ -105,37 +110,44 @@ impl Lines {
             ("query", query.as_str()),
             ("start", &start),
             ("end", &end),
-            ("limit", MOST_ANSWERED),
+            ("limit", QUERY_LIMIT),
             ("partial_response", "deny"),
         ];
-        let answer = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
-        let streams = answer["data"]["result"].as_array().context("no streams")?;
-        let mut found = vec![0_u32; (numbers.end - numbers.start) as usize];
+        let response = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
+        let streams = response["data"]["result"].as_array().context("no streams")?;
+        let mut counts = vec![0_u32; (numbers.end - numbers.start) as usize];
         for value in streams.iter().flat_map(|stream| stream["values"].as_array().into_iter().flatten()) {
             let line = value[1].as_str().context("no text")?;
             let number: u64 = line.split(' ').nth(1).context("no number")?.parse()?;
             let time = self.time_ns(number).to_string();
-            ensure!(value[0] == time.as_str() && line == text(number), "{value}, and line {number} was sent");
-            let place = number.checked_sub(numbers.start).and_then(|at| found.get_mut(at as usize));
-            *place.with_context(|| format!("line {number} is not among {numbers:?}"))? += 1;
+            ensure!(
+                value[0] == time.as_str() && line == line_text(number),
+                "{value} differs from line {number} as it was sent"
+            );
+            let slot = number.checked_sub(numbers.start).and_then(|index| counts.get_mut(index as usize));
+            *slot.with_context(|| format!("line {number} is outside {numbers:?}"))? += 1;
         }
-        let is_wrong = |(number, times): &(u64, u32)| match *number < self.taken {
-            true => *times != 1,
-            false => *times > 1,
+        let has_wrong_count = |(number, count): &(u64, u32)| match *number < self.acknowledged {
+            true => *count != 1,
+            false => *count > 1,
         };
-        let wrong: Vec<_> = numbers.clone().zip(found).filter(is_wrong).collect();
-        let shown = &wrong[..wrong.len().min(10)];
-        ensure!(wrong.is_empty(), "{} of lines {numbers:?} are not there once, as {shown:?}", wrong.len());
+        let mismatches: Vec<_> = numbers.clone().zip(counts).filter(has_wrong_count).collect();
+        let examples = &mismatches[..mismatches.len().min(10)];
+        ensure!(
+            mismatches.is_empty(),
+            "{} of lines {numbers:?} are missing or duplicated, for example {examples:?}",
+            mismatches.len()
+        );
         Ok(())
     }
 }
 
-fn text(number: u64) -> String {
+fn line_text(number: u64) -> String {
     format!("request {number} took {}ms", number % 97)
 }
 
 /// Writes one line to each of many probe streams. Succeeds if the write is acknowledged.
-pub(crate) async fn acknowledges_lines(client: &Client) -> Result<()> {
+pub(crate) async fn write_probe_lines(client: &TestClient) -> Result<()> {
     let stream = |part: u64| {
         let time_ns = (now_ms() * 1_000_000).to_string();
         json!({"stream": {"app": "probe", "part": part.to_string()}, "values": [[time_ns, "a probe"]]})
@@ -144,7 +156,7 @@ pub(crate) async fn acknowledges_lines(client: &Client) -> Result<()> {
     push(client, &json!({ "streams": streams }).to_string()).await
 }
 
-async fn push(client: &Client, body: &str) -> Result<()> {
+async fn push(client: &TestClient, body: &str) -> Result<()> {
     let headers = [("content-type", "application/json")];
     client.post("/loki/api/v1/push", &headers, body).await?.success().map(drop)
 }

@@ -6,65 +6,70 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::task::JoinSet;
-use tricord_testkit::{Client, LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::log_oracle::{Lines, acknowledges_lines};
+use super::log_oracle::{LineOracle, write_probe_lines};
 use super::oracle::now_ms;
-use super::{BINARY, LIMIT, faces, healthy};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// Concurrent senders. Together they send 20,000 lines per second, or as many as the machine allows.
 const SENDERS: usize = 8;
-const EACH_PER_S: f64 = 2_500.0;
+const LINES_PER_S_PER_SENDER: f64 = 2_500.0;
 /// The number of distinct requests that the deduplication test repeats.
 const REQUESTS: usize = 6;
-const TOGETHER: usize = 200;
+const LINES_PER_REQUEST: usize = 200;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_records_are_there_once_whoever_is_killed() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn acknowledged_lines_are_stored_once_despite_kills() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let (stop, mut senders) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for _ in 0..SENDERS {
-        senders.spawn(Lines::send(ingester.clone(), EACH_PER_S, stop.clone()));
+        senders.spawn(LineOracle::send(ingester.clone(), LINES_PER_S_PER_SENDER, stop.clone()));
     }
     for node in ["querier-1", "querier-3", "ingester-1"] {
-        eventually(LIMIT, || acknowledges_lines(&ingester))
+        eventually(TIMEOUT, || write_probe_lines(&ingester))
             .await
             .with_context(|| format!("before {node}"))?;
         cluster.kill(node).await?;
         cluster.restart(node).await?;
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    eventually(LIMIT, || acknowledges_lines(&ingester)).await?;
+    eventually(TIMEOUT, || write_probe_lines(&ingester)).await?;
     stop.store(true, Ordering::Relaxed);
-    let mut taken = 0;
-    while let Some(lines) = senders.join_next().await {
-        let lines = lines?;
-        eventually(LIMIT, || lines.check_kept(&proxy)).await?;
-        taken += lines.taken;
+    let mut acknowledged = 0;
+    while let Some(oracle) = senders.join_next().await {
+        let oracle = oracle?;
+        eventually(TIMEOUT, || oracle.check_stored(&proxy)).await?;
+        acknowledged += oracle.acknowledged;
     }
-    println!("{taken} lines are there once");
+    println!("{acknowledged} lines are stored exactly once");
     Ok(())
 }
 
-async fn count(proxy: &Client) -> Result<f64> {
+async fn count_repeated_lines(proxy: &TestClient) -> Result<f64> {
     let query = [("query", "sum(count_over_time({app=\"repeated\"}[1h]))"), ("partial_response", "deny")];
-    let answer = proxy.get("/loki/api/v1/query", &query).await?.success()?.json()?;
-    let value = &answer["data"]["result"][0]["value"][1];
-    value.as_str().with_context(|| format!("no value: {answer}"))?.parse().context("a number")
+    let response = proxy.get("/loki/api/v1/query", &query).await?.success()?.json()?;
+    let value = &response["data"]["result"][0]["value"][1];
+    value
+        .as_str()
+        .with_context(|| format!("no value: {response}"))?
+        .parse()
+        .context("the count is not a number")
 }
 
 /// A client that missed a response retries after the primaries have changed, the nodes have restarted, and
 /// the original request has been flushed from their WALs.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_is_repeated_after_failovers_counts_once() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn retries_after_failovers_are_deduplicated() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let start_ns = (now_ms() - 60_000) * 1_000_000;
     let request = |request: usize| {
-        let values = (0..TOGETHER).map(|n| json!([(start_ns + n as i64).to_string(), format!("line {n}")]));
+        let values =
+            (0..LINES_PER_REQUEST).map(|n| json!([(start_ns + n as i64).to_string(), format!("line {n}")]));
         let stream = json!({"app": "repeated", "request": request.to_string()});
         json!({"streams": [{"stream": stream, "values": values.collect::<Vec<_>>()}]}).to_string()
     };
@@ -75,15 +80,15 @@ async fn a_request_that_is_repeated_after_failovers_counts_once() -> Result<()> 
         }
         Ok(())
     };
-    eventually(LIMIT, &send_all).await?;
+    eventually(TIMEOUT, &send_all).await?;
     for node in ["querier-1", "querier-2", "querier-3"] {
         proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
         cluster.kill(node).await?;
-        eventually(LIMIT, &send_all).await.with_context(|| format!("without {node}"))?;
+        eventually(TIMEOUT, &send_all).await.with_context(|| format!("without {node}"))?;
         cluster.restart(node).await?;
-        eventually(LIMIT, || healthy(&metadata)).await?;
-        let lines = count(&proxy).await?;
-        ensure!(lines == (REQUESTS * TOGETHER) as f64, "{lines} lines after {node} was started again");
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+        let lines = count_repeated_lines(&proxy).await?;
+        ensure!(lines == (REQUESTS * LINES_PER_REQUEST) as f64, "{lines} lines after restarting {node}");
     }
     Ok(())
 }

@@ -9,64 +9,64 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
-use tricord_testkit::{Client, Process, eventually};
+use tricord_testkit::{TestClient, TestProcess, eventually};
 
-use super::{BINARY, LIMIT};
+use super::{BINARY, TIMEOUT};
 
 /// An unused MAC address. Packets that are sent to it are dropped silently.
-const NOWHERE: &str = "02:00:00:00:00:99";
+const BLACKHOLE_MAC: &str = "02:00:00:00:00:99";
 
-fn ip(args: &[&str]) -> Result<()> {
+fn run_ip(args: &[&str]) -> Result<()> {
     let output = Command::new("ip").args(args).output().context("cannot run ip")?;
     ensure!(output.status.success(), "ip {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
 /// A process in its own network namespace.
-struct Place {
+struct NamespacedProcess {
     namespace: String,
     address: String,
     args: Vec<String>,
     log: PathBuf,
-    process: Option<Process>,
+    process: Option<TestProcess>,
 }
 
 /// A running cluster with three metadata members, three data nodes, an ingester and a proxy.
-pub(crate) struct NetCluster {
+pub(crate) struct NamespacedCluster {
     bridge: String,
-    places: BTreeMap<String, Place>,
+    nodes: BTreeMap<String, NamespacedProcess>,
     _dir: TempDir,
 }
 
-impl NetCluster {
+impl NamespacedCluster {
     pub(crate) async fn start() -> Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let (pid, nth) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let subnet = format!("10.{}.{}", 100 + nth % 100, pid % 250);
+        let (pid, cluster_index) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let subnet = format!("10.{}.{}", 100 + cluster_index % 100, pid % 250);
         let dir = TempDir::new()?;
-        let bridge = format!("trb{}x{nth}", pid % 100_000);
-        let mut cluster = Self { bridge: bridge.clone(), places: BTreeMap::new(), _dir: dir };
-        ip(&["link", "add", &bridge, "type", "bridge"])?;
-        ip(&["addr", "add", &format!("{subnet}.254/24"), "dev", &bridge])?;
-        ip(&["link", "set", &bridge, "up"])?;
+        let bridge = format!("trb{}x{cluster_index}", pid % 100_000);
+        let mut cluster = Self { bridge: bridge.clone(), nodes: BTreeMap::new(), _dir: dir };
+        run_ip(&["link", "add", &bridge, "type", "bridge"])?;
+        run_ip(&["addr", "add", &format!("{subnet}.254/24"), "dev", &bridge])?;
+        run_ip(&["link", "set", &bridge, "up"])?;
         let names = ["metadata-1", "metadata-2", "metadata-3", "querier-1", "querier-2", "querier-3"];
         let members: Vec<String> = (1..=3).map(|n| format!("{subnet}.{n}:7301")).collect();
         for (n, name) in (1..).zip(names.into_iter().chain(["ingester-1", "proxy-1"])) {
-            cluster.place(name, &format!("{subnet}.{n}"), n, &members.join(","))?;
+            cluster.add_process(name, &format!("{subnet}.{n}"), n, &members.join(","))?;
         }
         cluster.bootstrap(&members.join(",")).await?;
-        for name in cluster.places.keys() {
+        for name in cluster.nodes.keys() {
             let client = cluster.client(name)?;
-            eventually(LIMIT, || client.ready()).await.with_context(|| format!("{name} is not ready"))?;
+            eventually(TIMEOUT, || client.ready()).await.with_context(|| format!("{name} is not ready"))?;
         }
         Ok(cluster)
     }
 
-    fn place(&mut self, name: &str, address: &str, n: u32, members: &str) -> Result<()> {
+    fn add_process(&mut self, name: &str, address: &str, n: u32, members: &str) -> Result<()> {
         let namespace = format!("tricord-{}-{}-{n}", std::process::id(), self.bridge);
         let (outer, inner) = (format!("{}-{n}", self.bridge), format!("{}i{n}", self.bridge));
         let dir = self._dir.path();
-        let (role, _) = name.split_once('-').context("a name without a number")?;
+        let (role, _) = name.split_once('-').context("the process name has no number")?;
         let flag = |name: &str, value: String| format!("--{name}={value}");
         let args = vec![
             role.to_owned(),
@@ -79,31 +79,36 @@ impl NetCluster {
             flag("own-telemetry", "false".to_owned()),
         ];
         let log = dir.join(format!("{name}.log"));
-        ip(&["netns", "add", &namespace])?;
-        let place =
-            Place { namespace: namespace.clone(), address: address.to_owned(), args, log, process: None };
-        self.places.insert(name.to_owned(), place);
-        ip(&["link", "add", &outer, "type", "veth", "peer", "name", &inner, "netns", &namespace])?;
-        ip(&["link", "set", &outer, "master", &self.bridge, "up"])?;
-        ip(&["-n", &namespace, "addr", "add", &format!("{address}/24"), "dev", &inner])?;
-        ip(&["-n", &namespace, "link", "set", &inner, "up"])?;
-        ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
-        self.run(name)
+        run_ip(&["netns", "add", &namespace])?;
+        let node = NamespacedProcess {
+            namespace: namespace.clone(),
+            address: address.to_owned(),
+            args,
+            log,
+            process: None,
+        };
+        self.nodes.insert(name.to_owned(), node);
+        run_ip(&["link", "add", &outer, "type", "veth", "peer", "name", &inner, "netns", &namespace])?;
+        run_ip(&["link", "set", &outer, "master", &self.bridge, "up"])?;
+        run_ip(&["-n", &namespace, "addr", "add", &format!("{address}/24"), "dev", &inner])?;
+        run_ip(&["-n", &namespace, "link", "set", &inner, "up"])?;
+        run_ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
+        self.start_process(name)
     }
 
     /// Starts a process in its network namespace.
-    fn run(&mut self, name: &str) -> Result<()> {
-        let place = self.places.get_mut(name).with_context(|| format!("no process {name}"))?;
-        let mut command = ["netns", "exec", &place.namespace, BINARY].map(str::to_owned).to_vec();
-        command.extend(place.args.iter().cloned());
+    fn start_process(&mut self, name: &str) -> Result<()> {
+        let node = self.nodes.get_mut(name).with_context(|| format!("no process {name}"))?;
+        let mut command = ["netns", "exec", &node.namespace, BINARY].map(str::to_owned).to_vec();
+        command.extend(node.args.iter().cloned());
         command.push(format!("--parent-pid={}", std::process::id()));
-        place.process = Some(Process::start_as_given(name, Path::new("ip"), &command, &place.log)?);
+        node.process = Some(TestProcess::start_with_exact_args(name, Path::new("ip"), &command, &node.log)?);
         Ok(())
     }
 
     async fn bootstrap(&self, members: &str) -> Result<()> {
         let args = ["cluster", "init", "--if-absent", "--metadata", members, "--shards", "16"];
-        eventually(LIMIT, || async move {
+        eventually(TIMEOUT, || async move {
             let output = tokio::process::Command::new(BINARY).args(args).output().await?;
             if !output.status.success() {
                 bail!("{}", String::from_utf8_lossy(&output.stderr));
@@ -113,72 +118,73 @@ impl NetCluster {
         .await
     }
 
-    pub(crate) fn client(&self, name: &str) -> Result<Client> {
-        Ok(Client::new(&format!("{}:7300", self.at(name)?.address)))
+    pub(crate) fn client(&self, name: &str) -> Result<TestClient> {
+        Ok(TestClient::new(&format!("{}:7300", self.node(name)?.address)))
     }
 
     pub(crate) fn metadata_addresses(&self) -> String {
-        let members = self.places.iter().filter(|(name, _)| name.starts_with("metadata"));
-        members.map(|(_, place)| format!("{}:7301", place.address)).collect::<Vec<_>>().join(",")
+        let members = self.nodes.iter().filter(|(name, _)| name.starts_with("metadata"));
+        members.map(|(_, node)| format!("{}:7301", node.address)).collect::<Vec<_>>().join(",")
     }
 
-    fn at(&self, name: &str) -> Result<&Place> {
-        self.places.get(name).with_context(|| format!("no process {name}"))
+    fn node(&self, name: &str) -> Result<&NamespacedProcess> {
+        self.nodes.get(name).with_context(|| format!("no process {name}"))
     }
 
     /// Returns the names of the processes that start with one of `prefixes`, except `excluded`.
-    pub(crate) fn others(&self, than: &str, begin: &[&str]) -> Vec<String> {
-        let fits = |name: &&String| *name != than && begin.iter().any(|word| name.starts_with(word));
-        self.places.keys().filter(fits).cloned().collect()
+    pub(crate) fn other_processes(&self, excluded: &str, prefixes: &[&str]) -> Vec<String> {
+        let matches =
+            |name: &&String| *name != excluded && prefixes.iter().any(|prefix| name.starts_with(prefix));
+        self.nodes.keys().filter(matches).cloned().collect()
     }
 
     /// Drops all packets from `from` to `to`. The opposite direction is unaffected.
-    pub(crate) fn cut(&self, from: &str, to: &str) -> Result<()> {
-        let (from, to) = (self.at(from)?, self.at(to)?);
+    pub(crate) fn block_one_way(&self, from: &str, to: &str) -> Result<()> {
+        let (from, to) = (self.node(from)?, self.node(to)?);
         let device = self.inner_device(from)?;
-        let neighbour = ["neigh", "replace", &to.address, "lladdr", NOWHERE, "dev", &device];
-        ip(&[&["-n", from.namespace.as_str()], &neighbour[..], &["nud", "permanent"]].concat())
+        let neighbor = ["neigh", "replace", &to.address, "lladdr", BLACKHOLE_MAC, "dev", &device];
+        run_ip(&[&["-n", from.namespace.as_str()], &neighbor[..], &["nud", "permanent"]].concat())
     }
 
-    fn inner_device(&self, place: &Place) -> Result<String> {
-        let n = place.namespace.rsplit('-').next().context("a namespace without a number")?;
+    fn inner_device(&self, node: &NamespacedProcess) -> Result<String> {
+        let n = node.namespace.rsplit('-').next().context("the namespace name has no number")?;
         Ok(format!("{}i{n}", self.bridge))
     }
 
     /// Drops all packets between `name` and each of `others`, in both directions.
-    pub(crate) fn part(&self, one: &str, others: &[String]) -> Result<()> {
-        others.iter().try_for_each(|other| {
-            self.cut(one, other)?;
-            self.cut(other, one)
+    pub(crate) fn partition(&self, name: &str, other_processes: &[String]) -> Result<()> {
+        other_processes.iter().try_for_each(|other| {
+            self.block_one_way(name, other)?;
+            self.block_one_way(other, name)
         })
     }
 
     /// Removes all partitions.
-    pub(crate) fn mend(&self) -> Result<()> {
-        for place in self.places.values() {
-            let device = self.inner_device(place)?;
-            ip(&["-n", &place.namespace, "neigh", "flush", "dev", &device, "nud", "permanent"])?;
+    pub(crate) fn heal(&self) -> Result<()> {
+        for node in self.nodes.values() {
+            let device = self.inner_device(node)?;
+            run_ip(&["-n", &node.namespace, "neigh", "flush", "dev", &device, "nud", "permanent"])?;
         }
         Ok(())
     }
 }
 
-impl Drop for NetCluster {
+impl Drop for NamespacedCluster {
     fn drop(&mut self) {
-        for place in self.places.values_mut() {
-            if let Some(process) = place.process.take() {
+        for node in self.nodes.values_mut() {
+            if let Some(process) = node.process.take() {
                 let _ = process.signal(rustix::process::Signal::KILL);
                 drop(process);
             }
             // Delete the link explicitly, because a namespace can linger for minutes until its last
             // connections time out.
-            let n = place.namespace.rsplit('-').next().unwrap_or_default();
-            let _ = ip(&["link", "del", &format!("{}-{n}", self.bridge)]);
-            let _ = ip(&["netns", "del", &place.namespace]);
+            let n = node.namespace.rsplit('-').next().unwrap_or_default();
+            let _ = run_ip(&["link", "del", &format!("{}-{n}", self.bridge)]);
+            let _ = run_ip(&["netns", "del", &node.namespace]);
         }
-        let _ = ip(&["link", "del", &self.bridge]);
+        let _ = run_ip(&["link", "del", &self.bridge]);
     }
 }
 
 /// Duration of a partition. It exceeds every lease.
-pub(crate) const FAULT: Duration = Duration::from_secs(8);
+pub(crate) const PARTITION_DURATION: Duration = Duration::from_secs(8);

@@ -10,174 +10,184 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use tokio::task::JoinHandle;
-use tricord_testkit::{Client, RemoteSeries};
+use tricord_testkit::{RemoteSeries, TestClient};
 
-use super::log_oracle::{LINES_PER_S, Lines};
-use super::spans::{SPANS_PER_S, Spans};
+use super::log_oracle::{DEFAULT_LINES_PER_S, LineOracle};
+use super::spans::{DEFAULT_SPANS_PER_S, SpanOracle};
 
 /// Each serial number is written to this many series, which cover several shards.
-pub(crate) const SERIES: usize = 24;
+pub(crate) const ORACLE_SERIES: usize = 24;
 /// Normal number of serials per request.
-const TOGETHER: u64 = 3;
+const MIN_BATCH_SERIALS: u64 = 3;
 /// Maximum number of serials per request, for a writer that lags its target rate.
-const MOST_TOGETHER: u64 = 250;
+const MAX_BATCH_SERIALS: u64 = 250;
 /// Serials that one verification query covers.
-const CHUNK: u64 = 20_000;
+const SERIALS_PER_QUERY: u64 = 20_000;
 
 pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
 /// A background task that writes consecutive serial numbers to [`ORACLE_SERIES`] series.
-pub(crate) struct Writer {
+pub(crate) struct OracleWriter {
     stop: Arc<AtomicBool>,
-    task: JoinHandle<Written>,
-    beside: Option<(JoinHandle<Lines>, JoinHandle<Spans>)>,
+    task: JoinHandle<AckLog>,
+    other_signals: Option<(JoinHandle<LineOracle>, JoinHandle<SpanOracle>)>,
 }
 
-struct Beside {
+struct LogAndSpanRates {
     lines_per_s: f64,
     spans_per_s: f64,
 }
 
-impl Default for Beside {
+impl Default for LogAndSpanRates {
     fn default() -> Self {
-        Self { lines_per_s: LINES_PER_S, spans_per_s: SPANS_PER_S }
+        Self { lines_per_s: DEFAULT_LINES_PER_S, spans_per_s: DEFAULT_SPANS_PER_S }
     }
 }
 
 /// The outcome of all writes of an [`OracleWriter`].
 #[derive(Default)]
-pub(crate) struct Written {
+pub(crate) struct AckLog {
     pub(crate) start_ms: i64,
     pub(crate) acknowledged: BTreeSet<u64>,
     /// The send time and acknowledgement time of each successful request.
-    pub(crate) moments: Vec<(Instant, Instant)>,
+    pub(crate) request_times: Vec<(Instant, Instant)>,
     /// The errors of failed requests, including those for log lines and spans.
-    pub(crate) refusals: Vec<String>,
-    pub(crate) lines: Option<Lines>,
-    pub(crate) spans: Option<Spans>,
+    pub(crate) errors: Vec<String>,
+    pub(crate) lines: Option<LineOracle>,
+    pub(crate) spans: Option<SpanOracle>,
 }
 
-impl Writer {
+impl OracleWriter {
     /// Starts a writer that sends samples as fast as it can, one request at a time.
-    pub(crate) fn start(client: Client) -> Self {
-        Self::run(client, None, Some(Beside::default()))
+    pub(crate) fn start(client: TestClient) -> Self {
+        Self::spawn(client, None, Some(LogAndSpanRates::default()))
     }
 
     /// Starts a writer without log lines, which older versions do not support, and without spans.
-    pub(crate) fn of_samples(client: Client) -> Self {
-        Self::run(client, None, None)
+    pub(crate) fn samples_only(client: TestClient) -> Self {
+        Self::spawn(client, None, None)
     }
 
     /// Starts a writer that sends `samples_per_s` samples per second. After a slow request, it catches up
     /// with larger batches.
-    pub(crate) fn at_rate(client: Client, samples_per_s: f64) -> Self {
-        Self::at_rates(client, samples_per_s, LINES_PER_S, SPANS_PER_S)
+    pub(crate) fn with_rate(client: TestClient, samples_per_s: f64) -> Self {
+        Self::with_rates(client, samples_per_s, DEFAULT_LINES_PER_S, DEFAULT_SPANS_PER_S)
     }
 
     /// Like [`OracleWriter::with_rate`], with explicit rates for log lines and spans.
-    pub(crate) fn at_rates(client: Client, samples_per_s: f64, lines_per_s: f64, spans_per_s: f64) -> Self {
-        let every = Duration::from_secs_f64(SERIES as f64 / samples_per_s);
-        Self::run(client, Some(every), Some(Beside { lines_per_s, spans_per_s }))
+    pub(crate) fn with_rates(
+        client: TestClient,
+        samples_per_s: f64,
+        lines_per_s: f64,
+        spans_per_s: f64,
+    ) -> Self {
+        let interval = Duration::from_secs_f64(ORACLE_SERIES as f64 / samples_per_s);
+        Self::spawn(client, Some(interval), Some(LogAndSpanRates { lines_per_s, spans_per_s }))
     }
 
-    fn run(client: Client, every: Option<Duration>, beside: Option<Beside>) -> Self {
+    fn spawn(client: TestClient, interval: Option<Duration>, other_signals: Option<LogAndSpanRates>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let send = |beside: Beside| {
-            let lines = Lines::send(client.clone(), beside.lines_per_s, Arc::clone(&stop));
-            let spans = Spans::send(client.clone(), beside.spans_per_s, Arc::clone(&stop));
+        let send = |other_signals: LogAndSpanRates| {
+            let lines = LineOracle::send(client.clone(), other_signals.lines_per_s, Arc::clone(&stop));
+            let spans = SpanOracle::send(client.clone(), other_signals.spans_per_s, Arc::clone(&stop));
             (tokio::spawn(lines), tokio::spawn(spans))
         };
-        let beside = beside.map(send);
+        let other_signals = other_signals.map(send);
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
-            let mut written = Written { start_ms: now_ms(), ..Written::default() };
-            let (began, mut next) = (Instant::now(), 0);
+            let mut ack_log = AckLog { start_ms: now_ms(), ..AckLog::default() };
+            let (started, mut next) = (Instant::now(), 0);
             while !stopped.load(Ordering::Relaxed) {
-                let mut together = TOGETHER;
-                if let Some(every) = every {
-                    tokio::time::sleep_until((began + every * (next + TOGETHER) as u32).into()).await;
-                    let due = (began.elapsed().as_nanos() / every.as_nanos()) as u64 - next;
-                    together = due.clamp(TOGETHER, MOST_TOGETHER);
+                let mut batch_size = MIN_BATCH_SERIALS;
+                if let Some(interval) = interval {
+                    tokio::time::sleep_until((started + interval * (next + MIN_BATCH_SERIALS) as u32).into())
+                        .await;
+                    let due = (started.elapsed().as_nanos() / interval.as_nanos()) as u64 - next;
+                    batch_size = due.clamp(MIN_BATCH_SERIALS, MAX_BATCH_SERIALS);
                 }
-                written.send(&client, next..next + together).await;
-                next += together;
+                ack_log.send(&client, next..next + batch_size).await;
+                next += batch_size;
             }
-            written
+            ack_log
         });
-        Self { stop, task, beside }
+        Self { stop, task, other_signals }
     }
 
-    pub(crate) async fn finish(self) -> Result<Written> {
+    pub(crate) async fn finish(self) -> Result<AckLog> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut written = self.task.await?;
-        if let Some((lines, spans)) = self.beside {
+        let mut ack_log = self.task.await?;
+        if let Some((lines, spans)) = self.other_signals {
             let (mut lines, mut spans) = (lines.await?, spans.await?);
-            written.refusals.append(&mut lines.refusals);
-            written.refusals.append(&mut spans.refusals);
-            (written.lines, written.spans) = (Some(lines), Some(spans));
+            ack_log.errors.append(&mut lines.errors);
+            ack_log.errors.append(&mut spans.errors);
+            (ack_log.lines, ack_log.spans) = (Some(lines), Some(spans));
         }
-        Ok(written)
+        Ok(ack_log)
     }
 }
 
-impl Written {
+impl AckLog {
     /// Writes `serials` to all series and records the outcome.
-    async fn send(&mut self, client: &Client, serials: Range<u64>) {
-        let at = |serial: u64| (self.start_ms + serial as i64, serial as f64);
-        let one = |n: usize| {
+    async fn send(&mut self, client: &TestClient, serials: Range<u64>) {
+        let sample = |serial: u64| (self.start_ms + serial as i64, serial as f64);
+        let series_for = |n: usize| {
             let series = RemoteSeries::new("serial", &[("writer", &n.to_string())]);
-            serials.clone().map(at).fold(series, |series, (t_ms, value)| series.at(t_ms, value))
+            serials.clone().map(sample).fold(series, |series, (t_ms, value)| series.with_sample(t_ms, value))
         };
-        let series: Vec<RemoteSeries> = (0..SERIES).map(one).collect();
+        let series: Vec<RemoteSeries> = (0..ORACLE_SERIES).map(series_for).collect();
         let sent = Instant::now();
         match client.remote_write(&series).await {
             Ok(()) => {
                 self.acknowledged.extend(serials);
-                self.moments.push((sent, Instant::now()));
+                self.request_times.push((sent, Instant::now()));
             }
-            Err(error) => self.refusals.push(format!("{error:#}")),
+            Err(error) => self.errors.push(format!("{error:#}")),
         }
     }
 
     /// Returns the number of acknowledged samples.
-    pub(crate) fn samples(&self) -> usize {
-        self.acknowledged.len() * SERIES
+    pub(crate) fn sample_count(&self) -> usize {
+        self.acknowledged.len() * ORACLE_SERIES
     }
 
     /// Returns the longest interval between two acknowledgements that overlaps the range `from` to `to`.
     pub(crate) fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
-        let ended = |pair: &[(Instant, Instant)]| (pair[0].1, pair[1].1);
-        let gaps = self.moments.windows(2).map(ended).filter(|(last, next)| *next >= from && *last <= to);
+        let ack_times = |pair: &[(Instant, Instant)]| (pair[0].1, pair[1].1);
+        let gaps =
+            self.request_times.windows(2).map(ack_times).filter(|(last, next)| *next >= from && *last <= to);
         gaps.map(|(last, next)| next - last).max().unwrap_or_default()
     }
 
     /// Returns the p99 latency of the writes between `from` and `to`.
-    pub(crate) fn p99(&self, from: Instant, to: Instant) -> Result<Duration> {
-        let within = self.moments.iter().filter(|(sent, ended)| *sent >= from && *ended <= to);
-        let mut taken: Vec<Duration> = within.map(|(sent, ended)| *ended - *sent).collect();
-        taken.sort_unstable();
-        taken.get(taken.len() * 99 / 100).copied().context("nothing was acknowledged then")
+    pub(crate) fn p99_latency(&self, from: Instant, to: Instant) -> Result<Duration> {
+        let in_range = self.request_times.iter().filter(|(sent, acked)| *sent >= from && *acked <= to);
+        let mut latencies: Vec<Duration> = in_range.map(|(sent, acked)| *acked - *sent).collect();
+        latencies.sort_unstable();
+        latencies
+            .get(latencies.len() * 99 / 100)
+            .copied()
+            .context("no write was acknowledged in this time range")
     }
 
     /// Checks that every series contains every acknowledged serial and no incorrect value, and that every
     /// acknowledged log line and span is stored exactly once.
-    pub(crate) async fn check_kept(&self, client: &Client) -> Result<()> {
+    pub(crate) async fn check_stored(&self, client: &TestClient) -> Result<()> {
         let last = *self.acknowledged.last().context("nothing was acknowledged")?;
-        for from in (0..=last).step_by(CHUNK as usize) {
-            self.check_chunk(client, from..(from + CHUNK).min(last + 1)).await?;
+        for from in (0..=last).step_by(SERIALS_PER_QUERY as usize) {
+            self.check_chunk(client, from..(from + SERIALS_PER_QUERY).min(last + 1)).await?;
         }
         if let Some(lines) = &self.lines {
-            lines.check_kept(client).await?;
+            lines.check_stored(client).await?;
         }
         match &self.spans {
-            Some(spans) => spans.check_kept(client).await,
+            Some(spans) => spans.check_stored(client).await,
             None => Ok(()),
         }
     }
 
-    async fn check_chunk(&self, client: &Client, serials: Range<u64>) -> Result<()> {
+    async fn check_chunk(&self, client: &TestClient, serials: Range<u64>) -> Result<()> {
         let expected: BTreeSet<u64> = self.acknowledged.range(serials.clone()).copied().collect();
         if expected.is_empty() {
             return Ok(());
@@ -187,32 +197,32 @@ impl Written {
         let parameters = [("query", range.as_str()), ("time", time.as_str()), ("partial_response", "deny")];
         let data = client.api("/api/v1/query", &parameters).await?;
         let series = data["result"].as_array().context("no matrix")?;
-        ensure!(series.len() == SERIES, "{} of {SERIES} series", series.len());
-        for one in series {
+        ensure!(series.len() == ORACLE_SERIES, "{} of {ORACLE_SERIES} series", series.len());
+        for entry in series {
             let mut found = BTreeSet::new();
-            for pair in one["values"].as_array().context("no values")? {
+            for pair in entry["values"].as_array().context("no values")? {
                 let t_ms = (pair[0].as_f64().context("no time")? * 1000.0).round() as i64;
                 let value: f64 = pair[1].as_str().context("no value")?.parse()?;
                 ensure!(value == (t_ms - self.start_ms) as f64, "{value} at {t_ms}");
-                ensure!(found.insert(value as u64), "{value} twice in {}", one["metric"]);
+                ensure!(found.insert(value as u64), "{value} twice in {}", entry["metric"]);
             }
             let missing: Vec<_> = expected.difference(&found).take(10).collect();
-            ensure!(missing.is_empty(), "acknowledged but missing in {}: {missing:?}", one["metric"]);
+            ensure!(missing.is_empty(), "acknowledged but missing in {}: {missing:?}", entry["metric"]);
         }
         Ok(())
     }
 }
 
 /// Writes probe series to every shard. Succeeds if the write is acknowledged.
-pub(crate) async fn acknowledges(client: &Client) -> Result<()> {
-    let series = |n: usize| RemoteSeries::new("probe", &[("n", &n.to_string())]).at(now_ms(), 1.0);
-    let all: Vec<RemoteSeries> = (0..SERIES * 4).map(series).collect();
-    client.remote_write(&all).await
+pub(crate) async fn write_probe(client: &TestClient) -> Result<()> {
+    let series = |n: usize| RemoteSeries::new("probe", &[("n", &n.to_string())]).with_sample(now_ms(), 1.0);
+    let probe_series: Vec<RemoteSeries> = (0..ORACLE_SERIES * 4).map(series).collect();
+    client.remote_write(&probe_series).await
 }
 
 /// Checks that a query returns all series of an [`OracleWriter`].
-pub(crate) async fn written(client: Client) -> Result<()> {
+pub(crate) async fn check_readable(client: TestClient) -> Result<()> {
     let count = client.value("count(count_over_time(serial[10m]))", None).await?;
-    ensure!(count as usize == SERIES, "{count} series");
+    ensure!(count as usize == ORACLE_SERIES, "{count} series");
     Ok(())
 }

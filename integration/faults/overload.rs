@@ -9,19 +9,19 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, eventually};
 
-use super::oracle::{Writer, acknowledges, now_ms, written};
-use super::{BINARY, LIMIT, faces, tricord};
+use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
+use super::{BINARY, TIMEOUT, ingester_and_proxy, run_tricord};
 
 /// The `--memory-limit` of each process.
-const MEMORY_MIB: u64 = 160;
+const MEMORY_LIMIT_MIB: u64 = 160;
 /// Allowance for untracked memory: code, thread stacks, RocksDB's tables and memory that the allocator
 /// retains.
-const BESIDE_MIB: u64 = 200;
-const NEW_SERIES_TOGETHER: u64 = 2_000;
+const MAX_OVERHEAD_MIB: u64 = 200;
+const NEW_SERIES_PER_REQUEST: u64 = 2_000;
 /// Memory counts as full after writes have been rejected for this duration.
-const FULL_FOR: Duration = Duration::from_secs(3);
+const MIN_FULL_DURATION: Duration = Duration::from_secs(3);
 
 fn resident_mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -31,109 +31,119 @@ fn resident_mib(pid: u32) -> Result<u64> {
 }
 
 /// Writes new series until `stop` is set. Returns the numbers of accepted series and rejected requests.
-async fn flood(client: Client, next: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> Result<(u64, u64)> {
-    let (mut taken, mut refused) = (0, 0);
+async fn flood_new_series(
+    client: TestClient,
+    next: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+) -> Result<(u64, u64)> {
+    let (mut accepted, mut rejected) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
-        let first = next.fetch_add(NEW_SERIES_TOGETHER, Ordering::Relaxed);
-        let one = |n: u64| {
+        let first = next.fetch_add(NEW_SERIES_PER_REQUEST, Ordering::Relaxed);
+        let series_for = |n: u64| {
             let id = format!("a-value-as-long-as-those-of-pods-in-a-cluster-{n}");
-            RemoteSeries::new("bomb", &[("id", &id)]).at(now_ms(), 1.0)
+            RemoteSeries::new("bomb", &[("id", &id)]).with_sample(now_ms(), 1.0)
         };
-        let series: Vec<RemoteSeries> = (first..first + NEW_SERIES_TOGETHER).map(one).collect();
+        let series: Vec<RemoteSeries> = (first..first + NEW_SERIES_PER_REQUEST).map(series_for).collect();
         match client.remote_write(&series).await {
-            Ok(()) => taken += NEW_SERIES_TOGETHER,
+            Ok(()) => accepted += NEW_SERIES_PER_REQUEST,
             Err(error) => {
                 let text = format!("{error:#}");
                 ensure!(text.contains("429") || text.contains("503"), "{text}");
-                refused += 1;
+                rejected += 1;
             }
         }
     }
-    Ok((taken, refused))
+    Ok((accepted, rejected))
 }
 
 /// New series that exceed the memory limit are rejected, no process crashes, and acknowledged writes survive.
 /// After the flood, writes succeed again without a restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flood_of_new_series_is_refused_and_passes() -> Result<()> {
-    let flags = ["--own-telemetry=false".to_owned(), format!("--memory-limit={MEMORY_MIB}MiB")];
-    let shape = Shape { flags: flags.to_vec(), ..Shape::default() };
+async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
+    let flags = ["--own-telemetry=false".to_owned(), format!("--memory-limit={MEMORY_LIMIT_MIB}MiB")];
+    let shape = ClusterTopology { flags: flags.to_vec(), ..ClusterTopology::default() };
     let cluster = LocalCluster::start(BINARY, &shape).await?;
-    let (ingester, proxy) = faces(&cluster)?;
-    let writer = Writer::at_rate(ingester.clone(), 2_000.0);
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
     let (stop, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let mut floods = JoinSet::new();
     for _ in 0..4 {
-        floods.spawn(flood(ingester.clone(), next.clone(), stop.clone()));
+        floods.spawn(flood_new_series(ingester.clone(), next.clone(), stop.clone()));
     }
     // At first, flushes free memory. Eventually the series themselves fill it.
     let full_since = std::sync::Mutex::new(None);
-    let full = async || {
-        let refused = acknowledges(&ingester).await.err().map(|error| format!("{error:#}"));
-        let is_full = refused.is_some_and(|why| why.contains("memory"));
+    let check_memory_full = async || {
+        let error = write_probe(&ingester).await.err().map(|error| format!("{error:#}"));
+        let is_full = error.is_some_and(|message| message.contains("memory"));
         let mut since = full_since.lock().unwrap();
         *since = since.filter(|_| is_full).or(is_full.then(Instant::now));
-        ensure!(since.is_some_and(|since| since.elapsed() > FULL_FOR), "there is still room");
+        ensure!(since.is_some_and(|since| since.elapsed() > MIN_FULL_DURATION), "memory is not full yet");
         Ok(())
     };
-    eventually(LIMIT * 2, full).await?;
+    eventually(TIMEOUT * 2, check_memory_full).await?;
     let members: Vec<(String, u32)> =
         cluster.members().map(|member| (member.name.clone(), member.pid)).collect();
     for (name, pid) in members {
-        let mib = resident_mib(pid).with_context(|| format!("{name} is gone"))?;
-        println!("{name} takes {mib} MiB");
-        ensure!(mib <= MEMORY_MIB + BESIDE_MIB, "{name} takes {mib} MiB, and may count {MEMORY_MIB}");
+        let mib = resident_mib(pid).with_context(|| format!("{name} has exited"))?;
+        println!("{name} uses {mib} MiB");
+        ensure!(
+            mib <= MEMORY_LIMIT_MIB + MAX_OVERHEAD_MIB,
+            "{name} uses {mib} MiB with a memory limit of {MEMORY_LIMIT_MIB} MiB"
+        );
     }
     stop.store(true, Ordering::Relaxed);
-    let (mut taken, mut refused) = (0, 0);
+    let (mut accepted, mut rejected) = (0, 0);
     while let Some(flood) = floods.join_next().await {
-        let (more, no) = flood??;
-        (taken, refused) = (taken + more, refused + no);
+        let (task_accepted, task_rejected) = flood??;
+        (accepted, rejected) = (accepted + task_accepted, rejected + task_rejected);
     }
-    println!("{taken} new series were taken, {refused} requests refused");
-    ensure!(taken > 0 && refused > 0, "{taken} series taken, {refused} requests refused");
+    println!("{accepted} new series accepted, {rejected} requests rejected");
+    ensure!(accepted > 0 && rejected > 0, "{accepted} series accepted, {rejected} requests rejected");
 
-    let began = Instant::now();
-    let reads = proxy.value("count(bomb)", None).await?;
-    ensure!(reads >= taken as f64, "{reads} of {taken} series can be read");
-    eventually(LIMIT * 4, || acknowledges(&ingester)).await.context("after the flood")?;
-    println!("writes go on after {:?}", began.elapsed());
-    let written = writer.finish().await?;
-    eventually(LIMIT, || written.check_kept(&proxy)).await
+    let started = Instant::now();
+    let readable = proxy.value("count(bomb)", None).await?;
+    ensure!(readable >= accepted as f64, "{readable} of {accepted} series can be read");
+    eventually(TIMEOUT * 4, || write_probe(&ingester)).await.context("after the flood")?;
+    println!("writes resumed after {:?}", started.elapsed());
+    let ack_log = writer.finish().await?;
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
 }
 
 /// Writes above a tenant's rate limit get a retryable error, and other tenants are unaffected.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_that_sends_too_much_is_refused_and_others_are_not() -> Result<()> {
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
-    let writer = Writer::at_rate(ingester.clone(), 2_000.0);
-    eventually(LIMIT, || written(proxy.clone())).await?;
-    let greedy = ingester.clone().tenant("greedy");
+async fn tenant_rate_limit_does_not_affect_other_tenants() -> Result<()> {
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let limited_tenant = ingester.clone().with_tenant("greedy");
     let metadata = cluster.metadata_addresses();
-    tricord(&["cluster", "limits", "greedy", "--rate=1000", "--burst=10000", "--metadata", &metadata])
+    run_tricord(&["cluster", "limits", "greedy", "--rate=1000", "--burst=10000", "--metadata", &metadata])
         .await?;
     let (stop, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let floods = tokio::spawn(flood(greedy.clone(), next, stop.clone()));
-    let limited = async || {
-        let many: String = (0..5_000).map(|n| format!("more{{n=\"{n}\"}} 1\n")).collect();
-        let refused = greedy.import(&many).await.err().map(|error| format!("{error:#}"));
-        let why = "tenant greedy sends more than 1000 samples";
-        ensure!(refused.is_some_and(|refused| refused.contains(why)), "the tenant has not reached its rate");
+    let floods = tokio::spawn(flood_new_series(limited_tenant.clone(), next, stop.clone()));
+    let check_rate_limited = async || {
+        let body: String = (0..5_000).map(|n| format!("more{{n=\"{n}\"}} 1\n")).collect();
+        let error = limited_tenant.import(&body).await.err().map(|error| format!("{error:#}"));
+        let expected_error = "tenant greedy exceeded its rate limit of 1000 samples";
+        ensure!(
+            error.is_some_and(|error| error.contains(expected_error)),
+            "the tenant has not reached its rate limit"
+        );
         Ok(())
     };
-    eventually(LIMIT, limited).await?;
+    eventually(TIMEOUT, check_rate_limited).await?;
     for _ in 0..20 {
-        acknowledges(&ingester).await.context("another tenant writes")?;
+        write_probe(&ingester).await.context("writing as another tenant")?;
     }
     stop.store(true, Ordering::Relaxed);
-    let (taken, refused) = floods.await??;
-    ensure!(taken > 0 && refused > 0, "{taken} series taken, {refused} requests refused");
-    let written = writer.finish().await?;
-    ensure!(written.refusals.is_empty(), "writes of another tenant were refused: {:?}", written.refusals);
-    eventually(LIMIT, || written.check_kept(&proxy)).await
+    let (accepted, rejected) = floods.await??;
+    ensure!(accepted > 0 && rejected > 0, "{accepted} series accepted, {rejected} requests rejected");
+    let ack_log = writer.finish().await?;
+    ensure!(ack_log.errors.is_empty(), "writes of another tenant were rejected: {:?}", ack_log.errors);
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
 }
 
 /// The number of concurrent clients in each round.
@@ -147,87 +157,101 @@ fn open_files(pid: u32) -> Result<usize> {
 
 /// Writes one sample over a raw connection and returns the open connection. Clients with an even `n` stall in
 /// the middle of the body.
-async fn visit(address: String, n: usize) -> Result<TcpStream> {
+async fn connect_and_write(address: String, n: usize) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
     let body = format!("visited{{client=\"{n}\"}} 1\n");
     let length = body.len();
     let head =
         format!("POST /api/v1/import/prometheus HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
-    let whole = head + &body;
+    let request = head + &body;
     if n.is_multiple_of(2) {
-        stream.write_all(&whole.as_bytes()[..whole.len() - 5]).await?;
+        stream.write_all(&request.as_bytes()[..request.len() - 5]).await?;
         return Ok(stream);
     }
-    stream.write_all(whole.as_bytes()).await?;
-    let mut answer = vec![0; 1024];
-    let read = stream.read(&mut answer).await?;
-    let answer = String::from_utf8_lossy(&answer[..read]).into_owned();
-    ensure!(answer.starts_with("HTTP/1.1 2"), "client {n}: {answer}");
+    stream.write_all(request.as_bytes()).await?;
+    let mut response = vec![0; 1024];
+    let read = stream.read(&mut response).await?;
+    let response = String::from_utf8_lossy(&response[..read]).into_owned();
+    ensure!(response.starts_with("HTTP/1.1 2"), "client {n}: {response}");
     Ok(stream)
 }
 
 /// Hundreds of clients connect at the same time, half of them stall mid-request, and all disconnect abruptly.
 /// Other clients are still served, and no connection leaks.
 #[tokio::test(flavor = "multi_thread")]
-async fn hundreds_of_clients_come_and_go() -> Result<()> {
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
-    let writer = Writer::at_rate(ingester.clone(), 2_000.0);
-    eventually(LIMIT, || written(proxy.clone())).await?;
+async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let member = cluster.members().find(|member| member.role == "ingester").context("no ingester")?;
     let files = open_files(member.pid)?;
     for round in 0..ROUNDS {
-        let mut visits = JoinSet::new();
+        let mut clients = JoinSet::new();
         for n in 0..CLIENTS {
-            visits.spawn(visit(member.http.clone(), n));
+            clients.spawn(connect_and_write(member.http.clone(), n));
         }
-        let mut here = Vec::new();
-        while let Some(visit) = visits.join_next().await {
-            here.push(visit?.with_context(|| format!("round {round}"))?);
+        let mut connections = Vec::new();
+        while let Some(result) = clients.join_next().await {
+            connections.push(result?.with_context(|| format!("round {round}"))?);
         }
-        eventually(LIMIT, || acknowledges(&ingester)).await.context("while all are here")?;
-        ensure!(open_files(member.pid)? >= files + CLIENTS, "all of them are connected");
+        eventually(TIMEOUT, || write_probe(&ingester)).await.context("while all clients are connected")?;
+        ensure!(open_files(member.pid)? >= files + CLIENTS, "not all clients are connected");
     }
-    eventually(LIMIT, async || {
-        let left = open_files(member.pid)?;
-        ensure!(left < files + CLIENTS / 10, "{left} files are open, {files} were at first");
+    eventually(TIMEOUT, async || {
+        let remaining = open_files(member.pid)?;
+        ensure!(
+            remaining < files + CLIENTS / 10,
+            "{remaining} files are open, compared with {files} at the start"
+        );
         Ok(())
     })
     .await?;
     let mib = resident_mib(member.pid)?;
-    ensure!(mib <= BESIDE_MIB, "the ingester takes {mib} MiB");
-    ensure!(proxy.value("count(visited)", None).await? == (CLIENTS / 2) as f64, "who spoke was heard");
-    let written = writer.finish().await?;
-    ensure!(written.refusals.is_empty(), "writes were refused: {:?}", written.refusals.first());
-    eventually(LIMIT, || written.check_kept(&proxy)).await
+    ensure!(mib <= MAX_OVERHEAD_MIB, "the ingester uses {mib} MiB");
+    ensure!(
+        proxy.value("count(visited)", None).await? == (CLIENTS / 2) as f64,
+        "only the complete requests must be stored"
+    );
+    let ack_log = writer.finish().await?;
+    ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors.first());
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
 }
 
 /// Sends more queries than the concurrency limit allows, each too expensive to finish.
 #[tokio::test(flavor = "multi_thread")]
-async fn queries_without_end_are_refused() -> Result<()> {
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
-    let writer = Writer::at_rate(ingester.clone(), 2_000.0);
-    eventually(LIMIT, || written(proxy.clone())).await?;
-    let endless = [
+async fn rejects_excessive_queries_and_keeps_serving() -> Result<()> {
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let expensive_queries = [
         "max_over_time(sum(rate(serial[5m]))[10d:1ms])",
         "count_over_time((serial * on() group_left() vector(1))[30d:1ms])",
         "label_replace(avg_over_time({__name__=~\".+\"}[365d:10ms]), \"a\", \"b\", \"\", \"\")",
     ];
-    let mut asked = JoinSet::new();
+    let mut queries = JoinSet::new();
     for n in 0..60 {
-        let (proxy, query) = (proxy.clone(), endless[n % endless.len()]);
-        asked.spawn(async move {
+        let (proxy, query) = (proxy.clone(), expensive_queries[n % expensive_queries.len()]);
+        queries.spawn(async move {
             Ok::<_, anyhow::Error>((query, proxy.post_form("/api/v1/query", &[("query", query)]).await?))
         });
     }
-    while let Some(answer) = asked.join_next().await {
-        let (query, answer) = answer??;
-        ensure!([400, 422, 503].contains(&answer.status), "{query}: {} {}", answer.status, answer.text());
-        ensure!(answer.json()?["error"].as_str().is_some_and(|why| !why.is_empty()), "{query}: no reason");
+    while let Some(response) = queries.join_next().await {
+        let (query, response) = response??;
+        ensure!(
+            [400, 422, 503].contains(&response.status),
+            "{query}: {} {}",
+            response.status,
+            response.text()
+        );
+        ensure!(
+            response.json()?["error"].as_str().is_some_and(|message| !message.is_empty()),
+            "{query}: no error message"
+        );
     }
-    ensure!(proxy.value("count(serial)", None).await? > 0.0, "an ordinary query is answered");
-    let written = writer.finish().await?;
-    ensure!(written.refusals.is_empty(), "writes were refused: {:?}", written.refusals.first());
-    eventually(LIMIT, || written.check_kept(&proxy)).await
+    ensure!(proxy.value("count(serial)", None).await? > 0.0, "an ordinary query must still succeed");
+    let ack_log = writer.finish().await?;
+    ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors.first());
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
 }

@@ -3,17 +3,17 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, eventually};
+use tricord_testkit::{TestClient, eventually};
 
-use super::network::{FAULT, NetCluster};
-use super::oracle::{Writer, acknowledges, written};
-use super::{LIMIT, healthy};
+use super::network::{NamespacedCluster, PARTITION_DURATION};
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::{TIMEOUT, check_healthy};
 
 /// The connections that a partition blocks.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Partition {
+pub(super) enum PartitionKind {
     /// A data node is isolated from all processes.
-    Whole,
+    Full,
     /// A data node is isolated from the other data nodes only.
     DataOnly,
     /// A data node is isolated from the metadata group only.
@@ -21,23 +21,27 @@ pub(super) enum Partition {
     /// Packets from one data node to the other data nodes are dropped.
     OneWay,
     /// A metadata member is isolated from all processes.
-    Member,
+    MetadataMember,
 }
 
-impl Partition {
+impl PartitionKind {
     pub(super) const ALL: [Self; 5] =
-        [Self::Whole, Self::DataOnly, Self::MetadataOnly, Self::OneWay, Self::Member];
+        [Self::Full, Self::DataOnly, Self::MetadataOnly, Self::OneWay, Self::MetadataMember];
 
-    fn begin(self, cluster: &NetCluster) -> Result<()> {
-        let of = |begin: &[&str]| cluster.others("querier-2", begin);
+    fn apply(self, cluster: &NamespacedCluster) -> Result<()> {
+        let peers = |prefixes: &[&str]| cluster.other_processes("querier-2", prefixes);
         match self {
-            Self::Whole => cluster.part("querier-2", &of(&["metadata", "querier", "ingester", "proxy"])),
-            Self::DataOnly => cluster.part("querier-2", &of(&["querier"])),
-            Self::MetadataOnly => cluster.part("querier-2", &of(&["metadata"])),
-            Self::OneWay => of(&["querier"]).iter().try_for_each(|other| cluster.cut("querier-2", other)),
-            Self::Member => {
+            Self::Full => {
+                cluster.partition("querier-2", &peers(&["metadata", "querier", "ingester", "proxy"]))
+            }
+            Self::DataOnly => cluster.partition("querier-2", &peers(&["querier"])),
+            Self::MetadataOnly => cluster.partition("querier-2", &peers(&["metadata"])),
+            Self::OneWay => {
+                peers(&["querier"]).iter().try_for_each(|other| cluster.block_one_way("querier-2", other))
+            }
+            Self::MetadataMember => {
                 let all = ["metadata", "querier", "ingester", "proxy"];
-                cluster.part("metadata-1", &cluster.others("metadata-1", &all))
+                cluster.partition("metadata-1", &cluster.other_processes("metadata-1", &all))
             }
         }
     }
@@ -45,48 +49,48 @@ impl Partition {
 
 /// Checks throughout a partition that each acknowledged write is visible to the next query, unless that query
 /// fails or has a warning.
-async fn reads_what_was_acknowledged(ingester: &Client, proxy: &Client, marker: &str) -> Result<()> {
-    let began = Instant::now();
+async fn check_read_your_writes(ingester: &TestClient, proxy: &TestClient, marker: &str) -> Result<()> {
+    let started = Instant::now();
     let mut round = 0_u32;
-    while began.elapsed() < FAULT {
+    while started.elapsed() < PARTITION_DURATION {
         round += 1;
         if ingester.import(&format!("{marker} {round}\n")).await.is_err() {
             continue;
         }
         let parameters = [("query", marker)];
-        let answer = proxy.post_form("/api/v1/query", &parameters).await?;
-        let body = answer.json()?;
-        let complete = answer.status == 200 && body.get("warnings").is_none();
+        let response = proxy.post_form("/api/v1/query", &parameters).await?;
+        let body = response.json()?;
+        let complete = response.status == 200 && body.get("warnings").is_none();
         let value = &body["data"]["result"][0]["value"][1];
         ensure!(!complete || *value == round.to_string().as_str(), "{round} was acknowledged: {body}");
     }
-    ensure!(round > 0, "nothing was tried");
+    ensure!(round > 0, "no write was attempted");
     Ok(())
 }
 
 /// Applies and heals each of `partitions` in turn, under load.
-pub(super) async fn run(partitions: &[Partition]) -> Result<()> {
-    let cluster = NetCluster::start().await?;
+pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
+    let cluster = NamespacedCluster::start().await?;
     let (ingester, proxy) = (cluster.client("ingester-1")?, cluster.client("proxy-1")?);
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for (round, partition) in partitions.iter().enumerate() {
-        partition.begin(&cluster)?;
-        eventually(LIMIT, || acknowledges(&ingester)).await.with_context(|| format!("{partition:?}"))?;
+        partition.apply(&cluster)?;
+        eventually(TIMEOUT, || write_probe(&ingester)).await.with_context(|| format!("{partition:?}"))?;
         let marker = format!("partition_{round}");
-        reads_what_was_acknowledged(&ingester, &proxy, &marker)
+        check_read_your_writes(&ingester, &proxy, &marker).await.with_context(|| format!("{partition:?}"))?;
+        cluster.heal()?;
+        eventually(TIMEOUT, || check_healthy(&metadata))
             .await
-            .with_context(|| format!("{partition:?}"))?;
-        cluster.mend()?;
-        eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("after {partition:?}"))?;
+            .with_context(|| format!("after {partition:?}"))?;
     }
-    writer.finish().await?.check_kept(&proxy).await
+    writer.finish().await?.check_stored(&proxy).await
 }
 
 /// Without root, the test that pauses a process approximates a partition.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs networks of its own; make test runs it for root"]
-async fn a_data_node_in_its_own_network_is_left_out_when_cut_off_and_comes_back() -> Result<()> {
-    run(&[Partition::Whole, Partition::OneWay]).await
+#[ignore = "needs network namespaces; make test runs it as root"]
+async fn data_node_in_its_own_network_survives_partitions() -> Result<()> {
+    run_partitions(&[PartitionKind::Full, PartitionKind::OneWay]).await
 }

@@ -5,70 +5,73 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use tricord_testkit::{Client, LocalCluster, Process, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, TestProcess, eventually};
 
-use super::oracle::{Writer, acknowledges, written};
-use super::{BINARY, LIMIT, faces, healthy};
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// No write fails during a rolling restart, because each node hands over its shards before it stops.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_refuses_no_write() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn rolling_restart_rejects_no_writes() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester);
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(ingester);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let mut stops = Vec::new();
     for node in ["querier-1", "querier-2", "querier-3"] {
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
         let process = cluster.process(node)?;
         let stopped = Instant::now();
         process.terminate(Duration::from_secs(60)).await?;
         stops.push((stopped, Instant::now()));
         let log = process.log();
-        ensure!(log.contains("others go on with this node's shards"), "{node} handed nothing over");
+        ensure!(log.contains("handed over shards to other nodes"), "{node} did not hand over its shards");
         cluster.restart(node).await?;
     }
-    eventually(LIMIT, || healthy(&metadata)).await?;
-    let written = writer.finish().await?;
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+    let ack_log = writer.finish().await?;
     for (from, to) in stops {
-        println!("longest time without a write around a stop: {:?}", written.longest_gap(from, to));
+        println!("longest write gap during a shutdown: {:?}", ack_log.longest_gap(from, to));
     }
-    ensure!(written.refusals.is_empty(), "writes were refused: {:?}", written.refusals);
-    written.check_kept(&proxy).await
+    ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors);
+    ack_log.check_stored(&proxy).await
 }
 
 /// A node that was paused for longer than its leases does not serve stale data.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_node_is_fenced_when_it_wakes() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn paused_node_is_fenced_after_resuming() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     for node in ["querier-2", "metadata-1"] {
         cluster.process(node)?.pause()?;
-        eventually(LIMIT, || acknowledges(&ingester))
+        eventually(TIMEOUT, || write_probe(&ingester))
             .await
-            .with_context(|| format!("{node} stands still"))?;
-        let asked =
+            .with_context(|| format!("while {node} is paused"))?;
+        let response =
             proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
-        ensure!(asked.get("warnings").is_none(), "copies remain, yet {asked}");
+        ensure!(
+            response.get("warnings").is_none(),
+            "unexpected warnings although replicas remain: {response}"
+        );
         cluster.process(node)?.resume()?;
         // Every query must see the latest acknowledged write, even right after the node resumes.
         for round in 0..50 {
             let marker = format!("woken_{}{round}", node.replace('-', "_"));
             ingester.import(&format!("{marker} {round}\n")).await.with_context(|| marker.clone())?;
-            let seen = proxy.value(&format!("{marker} or vector(-1)"), None).await?;
-            ensure!(seen == f64::from(round), "{marker} was acknowledged, and {seen} is read");
+            let value = proxy.value(&format!("{marker} or vector(-1)"), None).await?;
+            ensure!(value == f64::from(round), "{marker} was acknowledged, but the query returned {value}");
         }
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    writer.finish().await?.check_kept(&proxy).await
+    writer.finish().await?.check_stored(&proxy).await
 }
 
 /// Starts a data node on a small, empty file system that hides its previous data directory.
-fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<Process> {
+fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<TestProcess> {
     let args = cluster.member(name)?.args.clone();
     let dir = cluster.data_dir().join(name);
     let script = r#"mount -t tmpfs -o size=96m tmpfs "$1" && shift && exec "$@""#;
@@ -79,44 +82,46 @@ fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<Process> {
     // This flag makes the process exit with the test, even though it runs in another namespace.
     command.push(format!("--parent-pid={}", std::process::id()));
     let log = cluster.data_dir().join(format!("{name}.log"));
-    Process::start_as_given(name, Path::new("unshare"), &command, &log)
+    TestProcess::start_with_exact_args(name, Path::new("unshare"), &command, &log)
 }
 
 /// A node that lost its disk rejoins as a new node. When its new disk is full, writes continue without it and
 /// no data is lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_disk_and_a_full_one() -> Result<()> {
-    let shape = Shape { flags: impatient(), ..Shape::default() };
+async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
+    let shape = ClusterTopology { flags: fast_replacement_flags(), ..ClusterTopology::default() };
     let mut cluster = LocalCluster::start(BINARY, &shape).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let writer = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     cluster.kill("querier-3").await?;
     let mut small = start_on_small_disk(&cluster, "querier-3")?;
-    let node = Client::new(&cluster.member("querier-3")?.http);
+    let node = TestClient::new(&cluster.member("querier-3")?.http);
     // The lost node is considered gone after two seconds, and the new node replaces it.
-    eventually(LIMIT, || healthy(&metadata)).await.context("a new replica in place of the lost one")?;
-    eventually(LIMIT, || node.ready()).await?;
+    eventually(TIMEOUT, || check_healthy(&metadata)).await.context("replacing the lost replicas")?;
+    eventually(TIMEOUT, || node.ready()).await?;
 
-    let seen = format!("/proc/{}/root{}", small.pid(), cluster.data_dir().join("querier-3").display());
-    let fill = std::fs::write(Path::new(&seen).join("fill"), vec![1_u8; 100 << 20]);
-    ensure!(fill.is_err(), "100 MiB fit into 96");
-    eventually(LIMIT, || acknowledges(&ingester)).await.context("writing while a disk is full")?;
+    let mount_path = format!("/proc/{}/root{}", small.pid(), cluster.data_dir().join("querier-3").display());
+    let fill = std::fs::write(Path::new(&mount_path).join("fill"), vec![1_u8; 100 << 20]);
+    ensure!(fill.is_err(), "writing 100 MiB to a 96 MiB disk succeeded");
+    eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     for _ in 0..20 {
-        eventually(LIMIT, || acknowledges(&ingester)).await.context("writing while a disk is full")?;
+        eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     }
     small.signal(Signal::KILL)?;
-    small.wait_ended(Duration::from_secs(20)).await?;
+    small.wait_for_exit(Duration::from_secs(20)).await?;
     // Without the mount, the node sees its original data directory again, with the identity that was marked
     // as gone.
     cluster.restart("querier-3").await?;
-    eventually(LIMIT, || healthy(&metadata)).await.context("the first disk is back")?;
-    writer.finish().await?.check_kept(&proxy).await
+    eventually(TIMEOUT, || check_healthy(&metadata))
+        .await
+        .context("after restarting on the original disk")?;
+    writer.finish().await?.check_stored(&proxy).await
 }
 
 /// Returns flags that replace a node after it has been unreachable for two seconds.
-fn impatient() -> Vec<String> {
+fn fast_replacement_flags() -> Vec<String> {
     let flags = ["--own-telemetry=false", "--node-gone-after=2s"];
     flags.map(str::to_owned).to_vec()
 }

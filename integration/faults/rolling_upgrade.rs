@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::log_oracle::acknowledges_lines;
-use super::oracle::{Writer, acknowledges, written};
-use super::{BINARY, LIMIT, faces, healthy};
+use super::log_oracle::write_probe_lines;
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// Checks that a query succeeds without warnings.
-async fn answers(proxy: &Client) -> Result<()> {
-    let answer = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
-    ensure!(answer.get("warnings").is_none(), "copies remain, yet {answer}");
+async fn check_complete_query(proxy: &TestClient) -> Result<()> {
+    let response =
+        proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
+    ensure!(response.get("warnings").is_none(), "unexpected warnings although replicas remain: {response}");
     Ok(())
 }
 
 /// Restarts the ingester and the proxy.
-async fn replace_faces(cluster: &mut LocalCluster) -> Result<()> {
+async fn restart_stateless_roles(cluster: &mut LocalCluster) -> Result<()> {
     for name in ["ingester-1", "proxy-1"] {
         cluster.process(name)?.terminate(Duration::from_secs(60)).await?;
         cluster.restart(name).await?;
@@ -30,48 +31,54 @@ async fn replace_faces(cluster: &mut LocalCluster) -> Result<()> {
 /// are upgraded.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an older build: SOAK_OLD_BINARY=… make soak"]
-async fn an_older_build_is_replaced_under_load() -> Result<()> {
-    let old = std::env::var("SOAK_OLD_BINARY").context("SOAK_OLD_BINARY names no older build")?;
-    for (faces_first, order) in [(false, ["metadata", "querier"]), (true, ["querier", "metadata"])] {
-        let mut cluster = LocalCluster::start(&old, &Shape::default()).await?;
-        let (ingester, proxy) = faces(&cluster)?;
+async fn upgrades_an_older_build_under_load() -> Result<()> {
+    let old_binary = std::env::var("SOAK_OLD_BINARY").context("SOAK_OLD_BINARY is not set")?;
+    for (stateless_first, order) in [(false, ["metadata", "querier"]), (true, ["querier", "metadata"])] {
+        let mut cluster = LocalCluster::start(&old_binary, &ClusterTopology::default()).await?;
+        let (ingester, proxy) = ingester_and_proxy(&cluster)?;
         let metadata = cluster.metadata_addresses();
-        cluster.use_binary(BINARY);
-        let writer = if faces_first {
-            replace_faces(&mut cluster).await?;
-            Writer::start(ingester.clone())
+        cluster.set_binary(BINARY);
+        let writer = if stateless_first {
+            restart_stateless_roles(&mut cluster).await?;
+            OracleWriter::start(ingester.clone())
         } else {
-            Writer::of_samples(ingester.clone())
+            OracleWriter::samples_only(ingester.clone())
         };
-        eventually(LIMIT, || written(proxy.clone())).await?;
+        eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
         for name in order.iter().flat_map(|role| (1..=3).map(move |n| format!("{role}-{n}"))) {
-            eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("before {name}"))?;
+            eventually(TIMEOUT, || check_healthy(&metadata))
+                .await
+                .with_context(|| format!("before {name}"))?;
             cluster.process(&name)?.terminate(Duration::from_secs(60)).await?;
-            eventually(LIMIT, || acknowledges(&ingester)).await.with_context(|| format!("without {name}"))?;
-            answers(&proxy).await?;
+            eventually(TIMEOUT, || write_probe(&ingester))
+                .await
+                .with_context(|| format!("without {name}"))?;
+            check_complete_query(&proxy).await?;
             cluster.restart(&name).await?;
             // A cluster with mixed versions must also survive a crash.
             if name.ends_with('2') {
-                eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("after {name}"))?;
+                eventually(TIMEOUT, || check_healthy(&metadata))
+                    .await
+                    .with_context(|| format!("after {name}"))?;
                 cluster.kill(&name).await?;
-                eventually(LIMIT, || acknowledges(&ingester))
+                eventually(TIMEOUT, || write_probe(&ingester))
                     .await
                     .with_context(|| format!("{name} died"))?;
                 cluster.restart(&name).await?;
             }
         }
-        eventually(LIMIT, || healthy(&metadata)).await?;
-        if faces_first {
-            eventually(LIMIT, || acknowledges_lines(&ingester)).await.context("log lines at the end")?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+        if stateless_first {
+            eventually(TIMEOUT, || write_probe_lines(&ingester)).await.context("log lines at the end")?;
         }
-        let written = writer.finish().await?;
-        println!("{order:?}: {} samples, {} refused", written.samples(), written.refusals.len());
-        let retryable = |why: &&String| why.contains("503") || why.contains("429");
-        ensure!(written.refusals.iter().all(|why| retryable(&why)), "{:?}", written.refusals);
-        replace_faces(&mut cluster).await?;
-        eventually(LIMIT, || written.check_kept(&proxy)).await?;
-        acknowledges(&ingester).await?;
-        acknowledges_lines(&ingester).await?;
+        let ack_log = writer.finish().await?;
+        println!("{order:?}: {} samples, {} writes rejected", ack_log.sample_count(), ack_log.errors.len());
+        let retryable = |error: &&String| error.contains("503") || error.contains("429");
+        ensure!(ack_log.errors.iter().all(|error| retryable(&error)), "{:?}", ack_log.errors);
+        restart_stateless_roles(&mut cluster).await?;
+        eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
+        write_probe(&ingester).await?;
+        write_probe_lines(&ingester).await?;
     }
     Ok(())
 }

@@ -3,33 +3,33 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tricord_testkit::{LocalCluster, Shape, SlowLink, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SlowLink, eventually};
 
-use super::oracle::{Writer, acknowledges, written};
-use super::{BINARY, LIMIT, faces, healthy, left_out};
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::{BINARY, TIMEOUT, check_healthy, check_not_in_sync, ingester_and_proxy};
 
-const HELD_BACK: Duration = Duration::from_millis(500);
+const LINK_DELAY: Duration = Duration::from_millis(500);
 
 /// A node with a slow link still responds, but delays every write while it is in sync. It must be removed
 /// from all in-sync sets, and rejoin when the link recovers.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_behind_a_slow_link_is_left_out_until_it_is_quick() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn node_with_slow_link_leaves_in_sync_sets_until_it_recovers() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let slow = cluster.member("querier-3")?.clone();
-    let link = SlowLink::to(slow.rpc.as_deref().context("a data node listens")?).await?;
+    let link = SlowLink::start(slow.rpc.as_deref().context("the data node has no RPC address")?).await?;
     cluster.process("querier-3")?.terminate(Duration::from_secs(60)).await?;
     cluster.restart_with("querier-3", &[], &[&format!("--advertise={}", link.address())]).await?;
-    eventually(LIMIT, || healthy(&metadata)).await?;
-    let writer = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+    let writer = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
-    link.hold_back(HELD_BACK);
-    eventually(LIMIT, || left_out(&metadata, slow.id)).await?;
-    eventually(LIMIT, || acknowledges(&ingester)).await?;
+    link.set_delay(LINK_DELAY);
+    eventually(TIMEOUT, || check_not_in_sync(&metadata, slow.id)).await?;
+    eventually(TIMEOUT, || write_probe(&ingester)).await?;
 
-    link.hold_back(Duration::ZERO);
-    eventually(LIMIT, || healthy(&metadata)).await.context("after the link is quick again")?;
-    writer.finish().await?.check_kept(&proxy).await
+    link.set_delay(Duration::ZERO);
+    eventually(TIMEOUT, || check_healthy(&metadata)).await.context("after the link recovered")?;
+    writer.finish().await?.check_stored(&proxy).await
 }

@@ -7,79 +7,87 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tricord_testkit::{Client, LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::oracle::{Writer, acknowledges, written};
-use super::partitions::{Partition, run};
-use super::{BINARY, LIMIT, faces, healthy};
+use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::partitions::{PartitionKind, run_partitions};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// Maximum time without an acknowledged write after a primary is killed.
-const MOST_WAIT: Duration = Duration::from_secs(6);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(6);
 
 /// Returns the value of an environment variable, or `default` if it is unset or not a number.
-pub(super) fn number(name: &str, default: u64) -> u64 {
+pub(super) fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Starts a writer at the rates of a busy cluster: `SOAK_SAMPLES_PER_S`, `SOAK_LINES_PER_S` and
 /// `SOAK_SPANS_PER_S`.
-pub(super) fn at_soak_rates(client: Client) -> Writer {
+pub(super) fn start_soak_writer(client: TestClient) -> OracleWriter {
     let names = ["SOAK_SAMPLES_PER_S", "SOAK_LINES_PER_S", "SOAK_SPANS_PER_S"];
-    let [samples, lines, spans] = names.map(|name| number(name, 20_000) as f64);
-    Writer::at_rates(client, samples, lines, spans)
+    let [samples, lines, spans] = names.map(|name| env_number(name, 20_000) as f64);
+    OracleWriter::with_rates(client, samples, lines, spans)
 }
 
 /// Kills a random data node or metadata member `SOAK_KILLS` times under load. `SOAK_SEED` seeds the choice.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes: make soak"]
-async fn kills() -> Result<()> {
-    let (rounds, seed) = (number("SOAK_KILLS", 100), number("SOAK_SEED", 1));
+#[ignore = "takes minutes; run with make soak"]
+async fn survives_random_kills() -> Result<()> {
+    let (rounds, seed) = (env_number("SOAK_KILLS", 100), env_number("SOAK_SEED", 1));
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let began = Instant::now();
-    let writer = at_soak_rates(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let started = Instant::now();
+    let writer = start_soak_writer(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let mut primaries_lost = Vec::new();
     let mut killed = BTreeSet::new();
     for round in 0..rounds {
-        eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("before round {round}"))?;
+        eventually(TIMEOUT, || check_healthy(&metadata))
+            .await
+            .with_context(|| format!("before round {round}"))?;
         // Each data node is the primary of some shards, so killing any data node causes a failover.
         let role = if rng.random_bool(0.75) { "querier" } else { "metadata" };
         let name = format!("{role}-{}", rng.random_range(1..=3));
-        let at = Instant::now();
+        let killed_at = Instant::now();
         cluster.kill(&name).await?;
-        eventually(LIMIT, || acknowledges(&ingester)).await.with_context(|| format!("{name} is dead"))?;
+        eventually(TIMEOUT, || write_probe(&ingester)).await.with_context(|| format!("{name} is dead"))?;
         if role == "querier" {
-            primaries_lost.push((at, Instant::now()));
+            primaries_lost.push((killed_at, Instant::now()));
         }
-        let asked =
+        let response =
             proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
-        ensure!(asked.get("warnings").is_none(), "copies remain, yet {asked}");
+        ensure!(
+            response.get("warnings").is_none(),
+            "unexpected warnings although replicas remain: {response}"
+        );
         cluster.restart(&name).await?;
         killed.insert(name);
     }
-    let written = writer.finish().await?;
-    eventually(LIMIT, || written.check_kept(&proxy)).await?;
+    let ack_log = writer.finish().await?;
+    eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
     let mut gaps: Vec<Duration> =
-        primaries_lost.iter().map(|(from, to)| written.longest_gap(*from, *to)).collect();
+        primaries_lost.iter().map(|(from, to)| ack_log.longest_gap(*from, *to)).collect();
     gaps.sort_unstable();
     let (median, worst) = (gaps.get(gaps.len() / 2), gaps.last());
     println!(
-        "{rounds} kills of {killed:?}, {} with a loss of primaries: median {median:?}, worst {worst:?} without a \
-         write; {} samples acknowledged, {:.0} a second, {} writes refused",
+        "{rounds} kills of {killed:?}, {} with a failover: median write gap {median:?}, longest \
+         {worst:?}; {} samples acknowledged, {:.0} per second, {} writes rejected",
         gaps.len(),
-        written.samples(),
-        written.samples() as f64 / began.elapsed().as_secs_f64(),
-        written.refusals.len()
+        ack_log.sample_count(),
+        ack_log.sample_count() as f64 / started.elapsed().as_secs_f64(),
+        ack_log.errors.len()
     );
-    ensure!(worst.is_none_or(|worst| *worst <= MOST_WAIT), "the worst is above {MOST_WAIT:?}");
+    ensure!(
+        worst.is_none_or(|worst| *worst <= MAX_WRITE_GAP),
+        "the longest write gap exceeds {MAX_WRITE_GAP:?}"
+    );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "minutes, and needs root: make soak"]
-async fn partitions() -> Result<()> {
-    run(&Partition::ALL).await
+#[ignore = "takes minutes and needs root; run with make soak"]
+async fn survives_all_partition_kinds() -> Result<()> {
+    run_partitions(&PartitionKind::ALL).await
 }

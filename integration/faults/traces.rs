@@ -6,51 +6,56 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use tokio::task::JoinSet;
-use tricord_testkit::{LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
 
-use super::spans::{Spans, acknowledges_spans};
-use super::{BINARY, LIMIT, faces, healthy};
+use super::spans::{SpanOracle, write_probe_spans};
+use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 
 /// The number of concurrent senders.
 const SENDERS: usize = 3;
-const EACH_PER_S: f64 = 1_000.0;
+const SPANS_PER_S_PER_SENDER: f64 = 1_000.0;
 
 /// Kills processes in turn while spans arrive. Flushes and compactions in between split traces across
 /// memtables and generations.
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_spans_are_there_once_whoever_is_killed() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    let (ingester, proxy) = faces(&cluster)?;
+async fn acknowledged_spans_are_stored_once_despite_kills() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let (stop, mut senders) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for _ in 0..SENDERS {
-        senders.spawn(Spans::send(ingester.clone(), EACH_PER_S, stop.clone()));
+        senders.spawn(SpanOracle::send(ingester.clone(), SPANS_PER_S_PER_SENDER, stop.clone()));
     }
-    for (node, what) in [("querier-1", "flush"), ("querier-3", "merge"), ("ingester-1", "flush")] {
-        eventually(LIMIT, || acknowledges_spans(&ingester))
+    for (node, operation) in [("querier-1", "flush"), ("querier-3", "merge"), ("ingester-1", "flush")] {
+        eventually(TIMEOUT, || write_probe_spans(&ingester))
             .await
             .with_context(|| format!("before {node}"))?;
-        proxy.post(&format!("/api/v1/admin/{what}"), &[], "").await?.success()?;
+        proxy.post(&format!("/api/v1/admin/{operation}"), &[], "").await?.success()?;
         cluster.kill(node).await?;
         cluster.restart(node).await?;
-        eventually(LIMIT, || healthy(&metadata)).await?;
+        eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     }
-    eventually(LIMIT, || acknowledges_spans(&ingester)).await?;
+    eventually(TIMEOUT, || write_probe_spans(&ingester)).await?;
     stop.store(true, Ordering::Relaxed);
-    let mut all = Vec::new();
-    while let Some(spans) = senders.join_next().await {
-        all.push(spans?);
+    let mut oracles = Vec::new();
+    while let Some(oracle) = senders.join_next().await {
+        oracles.push(oracle?);
     }
     // The results must be the same before and after a flush and a compaction.
-    for what in ["flush", "merge"] {
-        for spans in &all {
-            eventually(LIMIT, || spans.check_kept(&proxy)).await.with_context(|| format!("before {what}"))?;
+    for operation in ["flush", "merge"] {
+        for oracle in &oracles {
+            eventually(TIMEOUT, || oracle.check_stored(&proxy))
+                .await
+                .with_context(|| format!("before {operation}"))?;
         }
-        proxy.post(&format!("/api/v1/admin/{what}"), &[], "").await?.success()?;
+        proxy.post(&format!("/api/v1/admin/{operation}"), &[], "").await?.success()?;
     }
-    for spans in &all {
-        eventually(LIMIT, || spans.check_kept(&proxy)).await?;
+    for oracle in &oracles {
+        eventually(TIMEOUT, || oracle.check_stored(&proxy)).await?;
     }
-    println!("{} spans are there once", all.iter().map(|spans| spans.taken).sum::<u64>());
+    println!(
+        "{} spans are stored exactly once",
+        oracles.iter().map(|oracle| oracle.acknowledged).sum::<u64>()
+    );
     Ok(())
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Graph, packages, short_name};
+use super::{DependencyGraph, packages, short_name};
 
 /// The crates in `shared/`, each with its permitted dependencies.
-const SHARED: &[(&str, &[&str])] = &[
+const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("model", &[]),
     ("series", &[]),
@@ -32,7 +32,7 @@ const SHARED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
-const PARTS: &[(&str, &str, &[&str])] = &[
+const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("storage", "querier", &["files", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
     (
         "proxy-engine",
@@ -67,7 +67,7 @@ fn dependencies(package: &serde_json::Value) -> impl Iterator<Item = &serde_json
 }
 
 /// Returns the dependencies between the crates of the workspace.
-fn edges() -> Graph {
+fn crate_graph() -> DependencyGraph {
     let edges_of = |package: &serde_json::Value| {
         let local = dependencies(package).filter(|dependency| dependency["path"].is_string());
         (short_name(package), local.map(short_name).collect())
@@ -76,43 +76,45 @@ fn edges() -> Graph {
 }
 
 /// Returns every edge that the rules forbid.
-fn forbidden(edges: &Graph) -> Vec<String> {
-    let mut found = Vec::new();
+fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
+    let mut violations = Vec::new();
     for (name, uses) in edges.iter().filter(|(name, _)| !UNRESTRICTED.contains(&name.as_str())) {
-        let parts = PARTS.iter().map(|(part, _, allowed)| (part, allowed));
-        let mut listed = SHARED.iter().map(|(shared, allowed)| (shared, allowed)).chain(parts);
+        let subcrates = ROLE_SUBCRATES.iter().map(|(subcrate, _, allowed)| (subcrate, allowed));
+        let mut listed = SHARED_CRATES.iter().map(|(shared, allowed)| (shared, allowed)).chain(subcrates);
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
             None if name == "bench" => BTreeSet::from(["model", "testkit"]),
             None if ROLES.contains(&name.as_str()) => {
-                let shared = SHARED.iter().map(|(shared, _)| *shared).filter(|shared| *shared != "testkit");
-                let own = PARTS.iter().filter(|(_, role, _)| role == name).map(|(part, ..)| *part);
-                shared.chain(own).collect()
+                let shared =
+                    SHARED_CRATES.iter().map(|(shared, _)| *shared).filter(|shared| *shared != "testkit");
+                let role_subcrates =
+                    ROLE_SUBCRATES.iter().filter(|(_, role, _)| role == name).map(|(subcrate, ..)| *subcrate);
+                shared.chain(role_subcrates).collect()
             }
             None => {
-                found.push(format!("{name} is in no layer: add it to the rules"));
+                violations.push(format!("{name} is in no layer: add it to the rules"));
                 continue;
             }
         };
-        found.extend(
+        violations.extend(
             uses.iter()
                 .filter(|used| !allowed.contains(used.as_str()))
                 .map(|used| format!("{name} -> {used}")),
         );
     }
-    found
+    violations
 }
 
 #[test]
 fn crates_depend_only_on_permitted_crates() {
-    let edges = edges();
+    let edges = crate_graph();
     assert!(
-        edges.len() > SHARED.len() + PARTS.len() + ROLES.len(),
-        "cargo shows too few crates: {:?}",
+        edges.len() > SHARED_CRATES.len() + ROLE_SUBCRATES.len() + ROLES.len(),
+        "cargo lists too few crates: {:?}",
         edges.keys()
     );
-    assert!(edges["storage"].contains("rocks"), "the edges are read wrongly: {edges:?}");
-    assert_eq!(forbidden(&edges), Vec::<String>::new());
+    assert!(edges["storage"].contains("rocks"), "a known dependency is missing from the graph: {edges:?}");
+    assert_eq!(forbidden_edges(&edges), Vec::<String>::new());
 }
 
 #[test]
@@ -143,10 +145,10 @@ fn forbidden_edges_are_reported() {
         ("ruler", "proxy-engine"),
         ("proxy-engine", "http-server"),
     ] {
-        assert_eq!(forbidden(&edge(from, to)), [format!("{from} -> {to}")]);
+        assert_eq!(forbidden_edges(&edge(from, to)), [format!("{from} -> {to}")]);
     }
-    assert!(forbidden(&edge("proxy", "fragment")).is_empty());
-    assert!(forbidden(&edge("querier", "storage")).is_empty());
-    assert!(forbidden(&edge("", "querier")).is_empty(), "the root package sees all roles");
-    assert_eq!(forbidden(&edge("common", "model")).len(), 1);
+    assert!(forbidden_edges(&edge("proxy", "fragment")).is_empty());
+    assert!(forbidden_edges(&edge("querier", "storage")).is_empty());
+    assert!(forbidden_edges(&edge("", "querier")).is_empty(), "the root package may depend on any role");
+    assert_eq!(forbidden_edges(&edge("common", "model")).len(), 1);
 }

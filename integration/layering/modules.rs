@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, ItemMod, ItemUse, Meta, UseTree};
 
-use super::{Graph, packages, short_name};
+use super::{DependencyGraph, packages, short_name};
 
 /// Crates whose modules may still import each other. Remove a crate from this list when its cycles are gone.
 const CRATES_WITH_CYCLES: &[&str] = &["replication", "storage"];
@@ -87,7 +87,7 @@ fn use_paths(tree: &UseTree) -> Vec<Vec<String>> {
 }
 
 /// Returns the imports between the top-level modules of the crate with this root file.
-fn module_graph(root_file: &Path) -> Graph {
+fn module_graph(root_file: &Path) -> DependencyGraph {
     let root = parse(root_file);
     let modules: BTreeMap<String, &ItemMod> = (root.items.iter())
         .filter_map(|item| match item {
@@ -106,7 +106,7 @@ fn module_graph(root_file: &Path) -> Graph {
         }
     }
 
-    let mut graph = Graph::new();
+    let mut graph = DependencyGraph::new();
     for (name, module) in &modules {
         let dir = root_file.parent().unwrap().to_owned();
         let mut collector = ImportCollector { dir, depth: 0, names: BTreeSet::new() };
@@ -118,7 +118,7 @@ fn module_graph(root_file: &Path) -> Graph {
 }
 
 /// Returns the modules that are part of a cycle.
-fn modules_in_cycles(graph: &Graph) -> Vec<&str> {
+fn modules_in_cycles(graph: &DependencyGraph) -> Vec<&str> {
     let reaches_itself = |start: &&String| {
         let mut reached = BTreeSet::new();
         let mut pending: Vec<&String> = graph[*start].iter().collect();

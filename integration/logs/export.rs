@@ -8,20 +8,20 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{Client, LocalCluster, Shape, Single};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const EXPORT: &str = "/api/v1/logs/export";
-const SECOND: i64 = 1_000_000_000;
+const EXPORT_PATH: &str = "/api/v1/logs/export";
+const SECOND_NS: i64 = 1_000_000_000;
 
 /// Returns the Unix time ten minutes ago, in nanoseconds.
 fn past_ns() -> Result<i64> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
-    Ok((now.as_secs() as i64 - 600) * SECOND)
+    Ok((now.as_secs() as i64 - 600) * SECOND_NS)
 }
 
 /// Pushes timestamped lines for a pod.
-async fn push(client: &Client, pod: &str, lines: &[(i64, String)]) -> Result<()> {
+async fn push(client: &TestClient, pod: &str, lines: &[(i64, String)]) -> Result<()> {
     let values: Vec<Value> = lines.iter().map(|(time_ns, line)| json!([time_ns.to_string(), line])).collect();
     let stream = json!({"stream": {"service_name": "shop", "pod": pod}, "values": values});
     let body = json!({"streams": [stream]}).to_string();
@@ -30,12 +30,12 @@ async fn push(client: &Client, pod: &str, lines: &[(i64, String)]) -> Result<()>
 }
 
 /// Pushes lines for four pods in several requests. Most lines share one of two timestamps.
-async fn push_moments(client: &Client, first_ns: i64) -> Result<()> {
+async fn push_lines_with_equal_timestamps(client: &TestClient, first_ns: i64) -> Result<()> {
     for request in 0..6 {
         for pod in ["a", "b", "c", "d"] {
-            let lines = (0..5).map(|at| {
-                let moment = if at == 0 { i64::from(request) } else { 2 + at % 2 };
-                (first_ns + moment, format!("{pod} {request} {at}"))
+            let lines = (0..5).map(|index| {
+                let offset_ns = if index == 0 { i64::from(request) } else { 2 + index % 2 };
+                (first_ns + offset_ns, format!("{pod} {request} {index}"))
             });
             push(client, pod, &lines.collect::<Vec<_>>()).await?;
         }
@@ -44,67 +44,68 @@ async fn push_moments(client: &Client, first_ns: i64) -> Result<()> {
 }
 
 /// Runs an export and returns its lines and its trailing summary object.
-async fn export(client: &Client, parameters: &[(&str, &str)]) -> Result<(Vec<Value>, Value)> {
-    let mut all = vec![("query", "{service_name=\"shop\"}")];
-    all.extend(parameters);
-    let answer = client.get(EXPORT, &all).await?.success()?;
-    let mut objects = answer.text().lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    let last = objects.pop().context("an export has a last object")?;
+async fn export(client: &TestClient, parameters: &[(&str, &str)]) -> Result<(Vec<Value>, Value)> {
+    let mut all_parameters = vec![("query", "{service_name=\"shop\"}")];
+    all_parameters.extend(parameters);
+    let response = client.get(EXPORT_PATH, &all_parameters).await?.success()?;
+    let mut objects = response.text().lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+    let last = objects.pop().context("the export has no summary object")?;
     ensure!(objects.iter().all(|line| line["line"].is_string()) && last["line"].is_null(), "{last}");
     ensure!(last["lines"] == objects.len(), "{last}");
     Ok((objects, last))
 }
 
-fn texts(lines: &[Value]) -> Vec<&str> {
+fn line_texts(lines: &[Value]) -> Vec<&str> {
     lines.iter().filter_map(|line| line["line"].as_str()).collect()
 }
 
 /// Reads all pages, seven lines each. `before_page` receives the page number and the last line so far, and
 /// returns the client to use.
-async fn pages(
+async fn read_all_pages(
     direction: &str,
     range: (i64, i64),
-    mut next: impl AsyncFnMut(usize, Option<&Value>) -> Result<Client>,
+    mut before_page: impl AsyncFnMut(usize, Option<&Value>) -> Result<TestClient>,
 ) -> Result<Vec<Value>> {
     let (start, end) = (range.0.to_string(), range.1.to_string());
-    let (mut all, mut cursor) = (Vec::<Value>::new(), String::new());
+    let (mut all_lines, mut cursor) = (Vec::<Value>::new(), String::new());
     for page in 0.. {
-        let client = next(page, all.last()).await?;
+        let client = before_page(page, all_lines.last()).await?;
         let parameters =
             [("direction", direction), ("limit", "7"), ("start", &start), ("end", &end), ("cursor", &cursor)];
         let (lines, last) = export(&client, &parameters).await?;
         let (count, end) = (lines.len(), last["end"].as_str().unwrap_or_default());
         ensure!(count <= 7 && (count == 7) == (end == "limit"), "{last}");
-        all.extend(lines);
+        all_lines.extend(lines);
         if end == "complete" {
             break;
         }
-        cursor = last["cursor"].as_str().context("a cursor")?.to_owned();
-        ensure!(all.last().is_some_and(|line| line["cursor"] == *cursor), "{last}");
+        cursor = last["cursor"].as_str().context("missing cursor")?.to_owned();
+        ensure!(all_lines.last().is_some_and(|line| line["cursor"] == *cursor), "{last}");
     }
-    Ok(all)
+    Ok(all_lines)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_are_exact_through_late_lines_a_flush_a_merge_and_a_restart() -> Result<()> {
-    let mut single = Single::start(BINARY).await?;
+async fn pagination_is_exact_across_late_lines_flush_compaction_and_restart() -> Result<()> {
+    let mut single = SingleProcess::start(BINARY).await?;
     let first_ns = past_ns()?;
-    let range = (first_ns, first_ns + SECOND);
-    push_moments(&single.client(), first_ns).await?;
+    let range = (first_ns, first_ns + SECOND_NS);
+    push_lines_with_equal_timestamps(&single.client(), first_ns).await?;
     for direction in ["forward", "backward"] {
         let start = first_ns.to_string();
         let (before, last) = export(&single.client(), &[("direction", direction), ("start", &start)]).await?;
         ensure!(last["end"] == "complete", "{last}");
         let mut late = Vec::new();
-        let paged = pages(direction, range, async |page, shown| {
+        let paged = read_all_pages(direction, range, async |page, last_line| {
             match page {
                 // Add a line with the same timestamp and stream as the last line of the previous page.
                 1 | 3 | 6 => {
-                    let shown = shown.context("a line")?;
-                    let time: jiff::Timestamp = shown["timestamp"].as_str().context("a time")?.parse()?;
-                    let (pod, text) = (&shown["labels"]["pod"], format!("late {direction} {page}"));
+                    let last_line = last_line.context("no previous line")?;
+                    let time: jiff::Timestamp =
+                        last_line["timestamp"].as_str().context("missing timestamp")?.parse()?;
+                    let (pod, text) = (&last_line["labels"]["pod"], format!("late {direction} {page}"));
                     let line = (time.as_nanosecond() as i64, text.clone());
-                    push(&single.client(), pod.as_str().context("a pod")?, &[line]).await?;
+                    push(&single.client(), pod.as_str().context("missing pod label")?, &[line]).await?;
                     late.push(text);
                 }
                 2 => drop(single.client().post("/api/v1/admin/flush", &[], "").await?.success()?),
@@ -119,8 +120,8 @@ async fn pages_are_exact_through_late_lines_a_flush_a_merge_and_a_restart() -> R
         });
         let paged = paged.await?;
         let (old, new): (Vec<&str>, Vec<&str>) =
-            texts(&paged).into_iter().partition(|text| !late.iter().any(|late| late == text));
-        ensure!(old == texts(&before), "{direction}: {old:?}\n{:?}", texts(&before));
+            line_texts(&paged).into_iter().partition(|text| !late.iter().any(|late| late == text));
+        ensure!(old == line_texts(&before), "{direction}: {old:?}\n{:?}", line_texts(&before));
         // A late line sorts after the cursor, so a forward export returns it and a backward export has
         // already passed it.
         let expected =
@@ -132,84 +133,84 @@ async fn pages_are_exact_through_late_lines_a_flush_a_merge_and_a_restart() -> R
     let start = first_ns.to_string();
     let (mut forward, _) = export(&single.client(), &[("start", &start)]).await?;
     let (backward, _) = export(&single.client(), &[("start", &start), ("direction", "backward")]).await?;
-    let mut moments: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
+    let mut by_timestamp_and_pod: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
     for line in forward.iter().filter(|line| !line["line"].as_str().unwrap_or("late").starts_with("late")) {
-        let moment = (line["timestamp"].to_string(), line["labels"]["pod"].to_string());
-        moments.entry(moment).or_default().push(line["line"].as_str().unwrap_or_default());
+        let key = (line["timestamp"].to_string(), line["labels"]["pod"].to_string());
+        by_timestamp_and_pod.entry(key).or_default().push(line["line"].as_str().unwrap_or_default());
     }
-    ensure!(moments.values().all(|lines| lines.is_sorted()), "{moments:?}");
+    ensure!(by_timestamp_and_pod.values().all(|lines| lines.is_sorted()), "{by_timestamp_and_pod:?}");
     forward.reverse();
-    ensure!(forward == backward, "one way is not the other one reversed");
+    ensure!(forward == backward, "the backward export is not the reverse of the forward export");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_are_exact_whichever_replica_answers() -> Result<()> {
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+async fn pagination_is_exact_across_replicas() -> Result<()> {
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) =
         (cluster.member("ingester-1")?.http.clone(), cluster.member("proxy-1")?.http.clone());
     let first_ns = past_ns()?;
-    push_moments(&Client::new(&ingester), first_ns).await?;
+    push_lines_with_equal_timestamps(&TestClient::new(&ingester), first_ns).await?;
     let start = first_ns.to_string();
     for direction in ["forward", "backward"] {
-        let all = [("direction", direction), ("start", &start)];
-        let (whole, last) = export(&Client::new(&proxy), &all).await?;
+        let parameters = [("direction", direction), ("start", &start)];
+        let (unpaged, last) = export(&TestClient::new(&proxy), &parameters).await?;
         ensure!(last == json!({"end": "complete", "lines": 120}), "{last}");
-        let paged = pages(direction, (first_ns, first_ns + SECOND), async |page, _| {
+        let paged = read_all_pages(direction, (first_ns, first_ns + SECOND_NS), async |page, _| {
             // Flush one of the three replicas, so that it reads from disk while the others read from memory.
             if page == 5 {
-                let node = Client::new(&cluster.member("querier-2")?.http);
+                let node = TestClient::new(&cluster.member("querier-2")?.http);
                 node.post("/api/v1/admin/flush", &[], "").await?;
             }
-            Ok(Client::new(&proxy))
+            Ok(TestClient::new(&proxy))
         });
-        ensure!(paged.await? == whole, "{direction}");
+        ensure!(paged.await? == unpaged, "{direction}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_goes_on_after_a_crash_of_the_server() -> Result<()> {
-    let mut single = Single::start(BINARY).await?;
+async fn cli_export_resumes_after_server_crash() -> Result<()> {
+    let mut single = SingleProcess::start(BINARY).await?;
     let (client, first_ns) = (single.client(), past_ns()?);
-    let long = "x".repeat(200);
-    for part in 0..10 {
-        let line = |at: i64| (first_ns + at / 50, format!("{at} {long}"));
-        push(&client, "a", &(part * 10_000..(part + 1) * 10_000).map(line).collect::<Vec<_>>()).await?;
+    let padding = "x".repeat(200);
+    for batch in 0..10 {
+        let line = |index: i64| (first_ns + index / 50, format!("{index} {padding}"));
+        push(&client, "a", &(batch * 10_000..(batch + 1) * 10_000).map(line).collect::<Vec<_>>()).await?;
     }
     let mut exporting = Command::new(BINARY)
         .args(["logs", "--all", "--json", "--url", single.http(), "{pod=\"a\"}"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let mut stdout = exporting.stdout.take().context("it has a pipe")?;
-    let mut begin = vec![0; 1 << 20];
+    let mut stdout = exporting.stdout.take().context("stdout is not piped")?;
+    let mut buffer = vec![0; 1 << 20];
     // Read only the start, so that the export is blocked on the pipe when the server is killed.
-    tokio::task::block_in_place(|| stdout.read_exact(&mut begin))?;
+    tokio::task::block_in_place(|| stdout.read_exact(&mut buffer))?;
     single.kill().await?;
-    let reading = tokio::task::spawn_blocking(move || stdout.read_to_end(&mut begin).map(|_| begin));
+    let reading = tokio::task::spawn_blocking(move || stdout.read_to_end(&mut buffer).map(|_| buffer));
     single.restart().await?;
-    let (text, ended) = (reading.await??, tokio::task::block_in_place(|| exporting.wait_with_output())?);
-    let told = String::from_utf8_lossy(&ended.stderr);
-    ensure!(ended.status.success() && told.contains("going on"), "{told}");
+    let (text, output) = (reading.await??, tokio::task::block_in_place(|| exporting.wait_with_output())?);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && stderr.contains("resuming after the last line"), "{stderr}");
     let mut count = 0;
-    for (at, text) in String::from_utf8(text)?.lines().enumerate() {
+    for (index, text) in String::from_utf8(text)?.lines().enumerate() {
         let line: Value = serde_json::from_str(text)?;
         let number = line["line"].as_str().and_then(|line| line.split_once(' ')).map(|(number, _)| number);
-        ensure!(number == Some(&at.to_string()), "{at}: {text}");
-        count = at + 1;
+        ensure!(number == Some(&index.to_string()), "{index}: {text}");
+        count = index + 1;
     }
     ensure!(count == 100_000, "{count} lines");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_line_is_shown_with_those_around_it() -> Result<()> {
-    let single = Single::start(BINARY).await?;
+async fn context_flag_prints_surrounding_lines() -> Result<()> {
+    let single = SingleProcess::start(BINARY).await?;
     let (client, first_ns) = (single.client(), past_ns()?);
-    let text = |at: i64| if at % 8 == 4 { format!("{at} panic") } else { format!("{at}") };
+    let text = |index: i64| if index % 8 == 4 { format!("{index} panic") } else { format!("{index}") };
     // Three lines share each timestamp.
-    let lines: Vec<_> = (0..20).map(|at| (first_ns + at / 3, text(at))).collect();
+    let lines: Vec<_> = (0..20).map(|index| (first_ns + index / 3, text(index))).collect();
     push(&client, "a", &lines).await?;
     push(&client, "b", &lines[..4]).await?;
     for (count, expected) in [
@@ -220,10 +221,10 @@ async fn a_line_is_shown_with_those_around_it() -> Result<()> {
         let mut command = tokio::process::Command::new(BINARY);
         let output =
             command.args(["logs", "|= \"panic\"", "-C", count, "--url", single.http()]).output().await?;
-        let shown = String::from_utf8(output.stdout)?;
-        let shown: Vec<&str> =
-            shown.lines().map(|line| line.split_once("shop/a: ").map_or(line, |(_, text)| text)).collect();
-        ensure!(shown.join("|") == expected, "{count}: {shown:?} {:?}", String::from_utf8(output.stderr));
+        let printed = String::from_utf8(output.stdout)?;
+        let printed: Vec<&str> =
+            printed.lines().map(|line| line.split_once("shop/a: ").map_or(line, |(_, text)| text)).collect();
+        ensure!(printed.join("|") == expected, "{count}: {printed:?} {:?}", String::from_utf8(output.stderr));
     }
     Ok(())
 }

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tricord_testkit::{Client, Single, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
-use crate::logs::shippers::{finds, now_ns};
+use crate::logs::shippers::{check_lines, now_ns};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const JSON: (&str, &str) = ("Content-Type", "application/json");
@@ -18,7 +18,7 @@ fn recent_s() -> Result<u64> {
     Ok((now_ns()? / 1_000_000_000) as u64 - 60)
 }
 
-async fn bulk(client: &Client, documents: &[Value]) -> Result<()> {
+async fn send_bulk(client: &TestClient, documents: &[Value]) -> Result<()> {
     let body: String =
         documents.iter().map(|document| format!("{{\"create\":{{}}}}\n{document}\n")).collect();
     client.post("/elasticsearch/_bulk", &[JSON], body).await?.success()?;
@@ -26,17 +26,17 @@ async fn bulk(client: &Client, documents: &[Value]) -> Result<()> {
 }
 
 /// Checks how many lines of the last hour match `selector`.
-async fn check_count(client: &Client, selector: &str, expected: usize) -> Result<()> {
+async fn check_count(client: &TestClient, selector: &str, expected: usize) -> Result<()> {
     let query = format!("sum(count_over_time({selector}[1h]))");
-    let answer = client.get("/loki/api/v1/query", &[("query", query.as_str())]).await?.success()?.json()?;
-    let count: usize = answer["data"]["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
+    let response = client.get("/loki/api/v1/query", &[("query", query.as_str())]).await?.success()?.json()?;
+    let count: usize = response["data"]["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
     ensure!(count == expected, "{selector}: {count} lines, expected {expected}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_records_are_stored_and_retries_are_not() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+    let tricord = SingleProcess::start(BINARY).await?;
     let (client, time_s) = (tricord.client(), recent_s()?);
     let time_ns = format!("{time_s}000000000");
     let document = |app: &str, line: &str| json!({"@timestamp": time_s, "app": app, "message": line});
@@ -47,27 +47,27 @@ async fn equal_records_are_stored_and_retries_are_not() -> Result<()> {
     let loki =
         json!({"streams": [{"stream": {"app": "loki"}, "values": [[time_ns, "tick"], [time_ns, "tick"]]}]});
     for _attempt in 0..2 {
-        bulk(&client, &vec![document("bulk", "tick"); 12]).await?;
+        send_bulk(&client, &vec![document("bulk", "tick"); 12]).await?;
         // A batch boundary between two equal lines: both requests have the same content for one stream.
-        bulk(&client, &[document("other", "before"), document("split", "tick")]).await?;
-        bulk(&client, &[document("split", "tick"), document("other", "after")]).await?;
+        send_bulk(&client, &[document("other", "before"), document("split", "tick")]).await?;
+        send_bulk(&client, &[document("split", "tick"), document("other", "after")]).await?;
         client.post("/v1/logs", &[JSON], otlp.to_string()).await?.success()?;
         client.post("/loki/api/v1/push", &[JSON], loki.to_string()).await?.success()?;
         for (service, count) in [("bulk", 12), ("split", 2), ("otlp", 2), ("loki", 1)] {
-            finds(&client, &format!("{{service_name=\"{service}\"}}"), &vec!["tick"; count]).await?;
+            check_lines(&client, &format!("{{service_name=\"{service}\"}}"), &vec!["tick"; count]).await?;
         }
     }
 
     for mode in ["--limit=100", "--all", "--context=1"] {
         let mut command = tokio::process::Command::new(BINARY);
         let output = command.args(["logs", "{app=\"bulk\"}", mode, "--url", tricord.http()]).output().await?;
-        let shown = String::from_utf8(output.stdout)?;
-        ensure!(shown.lines().count() == 12, "{mode}: {shown}");
+        let printed = String::from_utf8(output.stdout)?;
+        ensure!(printed.lines().count() == 12, "{mode}: {printed}");
     }
 
     let frames = ["at parse", "at eval", "at parse", "at eval", "at run"];
-    bulk(&client, &frames.map(|line| json!({"app": "untimed", "message": line}))).await?;
-    eventually(Duration::from_secs(30), || finds(&client, "{app=\"untimed\"}", &frames)).await?;
+    send_bulk(&client, &frames.map(|line| json!({"app": "untimed", "message": line}))).await?;
+    eventually(Duration::from_secs(30), || check_lines(&client, "{app=\"untimed\"}", &frames)).await?;
     Ok(())
 }
 
@@ -75,7 +75,8 @@ async fn equal_records_are_stored_and_retries_are_not() -> Result<()> {
 async fn equal_syslog_batches_are_all_stored() -> Result<()> {
     let [port] = free_ports::<1>()?;
     let address = format!("127.0.0.1:{port}");
-    let tricord = Single::builder(BINARY).flags([format!("--syslog-listen={address}")]).start().await?;
+    let tricord =
+        SingleProcess::builder(BINARY).flags([format!("--syslog-listen={address}")]).start().await?;
     let client = tricord.client();
     let time = jiff::Timestamp::from_second(recent_s()? as i64)?;
     let messages = format!("<30>1 {time} web cron - - - tick\n").repeat(2);
@@ -95,8 +96,8 @@ async fn journal_upload_finishes_under_a_rate_limit_and_can_be_repeated() -> Res
         "--ingester-limits-unnamed-burst=50",
         "--ingester-spread-streams-above=0",
     ];
-    let tricord = Single::builder(BINARY).flags(flags).start().await?;
-    let client = tricord.client().within(Duration::from_secs(120));
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client().with_timeout(Duration::from_secs(120));
     let (time_s, line) = (recent_s()?, "x".repeat(10_000));
     let entry = |cursor: usize| {
         format!("__CURSOR=i={cursor}\n__REALTIME_TIMESTAMP={time_s}000000\n_HOSTNAME=web\nMESSAGE={line}\n\n")

@@ -8,33 +8,38 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{LocalCluster, Shape, Single};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// The reason for each intentional difference from Loki, and the IDs of the affected cases.
-const ON_PURPOSE: [(&str, &[&str]); 10] = [
+const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 10] = [
     (
-        "the order of equal values, and of lines of one time whose streams a stage makes one, goes by labels, not by hashes",
+        "ties between equal values, and between lines with one timestamp from streams that a stage \
+         merges, are ordered by labels instead of hashes",
         &["a-sort-001", "a-drop-021"],
     ),
-    ("`ip(…) or …` looks for addresses on both sides of `or`, not for their text", &["a-ip-019"]),
-    ("1KiB is 1024 bytes, and not rounded to 1.0kB on its way", &["a-units-018", "a-units-027"]),
-    ("`=~\"a.*\"` matches the whole value, as all other expressions do", &["a-structured-metadata-006"]),
-    ("a query may go over any time", &["a-parameters-026"]),
+    ("`ip(…) or …` matches both operands of `or` as IP addresses, not as text", &["a-ip-019"]),
+    ("1KiB is 1024 bytes and is not rounded to 1.0kB", &["a-units-018", "a-units-027"]),
     (
-        "a label that is gone does not have to match what stands behind `drop` and `keep`",
+        "`=~\"a.*\"` matches the entire value, like all other regular expressions",
+        &["a-structured-metadata-006"],
+    ),
+    ("the query time range is not limited", &["a-parameters-026"]),
+    (
+        "an absent label does not have to match the matchers of `drop` and `keep`",
         &["a-drop-017", "a-keep-010"],
     ),
     (
-        "values are listed as they are written, and the first ones by the alphabet",
+        "values are listed verbatim, and the limit keeps the first ones in alphabetical order",
         &["a-detected-field-values-013", "a-detected-field-values-017"],
     ),
     (
-        "sizes are those of what was sent, without the eight bytes that Loki adds to a record for its detected level",
+        "sizes count only the bytes that were sent, without the eight bytes per record that Loki adds \
+         for the detected level",
         &["a-index-stats-001"],
     ),
-    ("two groups of one name are refused, as they are in selectors", &["a-regex-dialect-029"]),
+    ("duplicate capture group names are rejected, as they are in selectors", &["a-regex-dialect-029"]),
     (
         "three lines with color codes around their level get that level, where Loki reports `unknown`",
         &[
@@ -48,71 +53,78 @@ const ON_PURPOSE: [(&str, &[&str]); 10] = [
     ),
 ];
 
-fn folder() -> Result<PathBuf> {
+fn corpus_dir() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../shared/logql"))
 }
 
-fn run(script: &str, args: &[&str]) -> Result<()> {
+fn run_script(script: &str, args: &[&str]) -> Result<()> {
     let mut command = Command::new("python3");
-    command.arg(folder()?.join(script)).args(args);
+    command.arg(corpus_dir()?.join(script)).args(args);
     let output = tokio::task::block_in_place(|| command.output())?;
     // Exit code 1 means that some responses differ, which the caller checks.
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code().is_some_and(|code| code < 2) && told.is_empty(), "{script}: {told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code().is_some_and(|code| code < 2) && stderr.is_empty(), "{script}: {stderr}");
     Ok(())
 }
 
 /// Runs all cases except those that write. Returns the responses that differ from Loki's, by case ID.
-fn ask(address: &str, dir: &Path) -> Result<BTreeMap<String, Value>> {
-    let cases = std::fs::read_to_string(folder()?.join("cases.jsonl"))?;
+fn find_differences(address: &str, dir: &Path) -> Result<BTreeMap<String, Value>> {
+    let cases = std::fs::read_to_string(corpus_dir()?.join("cases.jsonl"))?;
     let mut areas = BTreeSet::new();
     for case in cases.lines() {
         let case: Value = serde_json::from_str(case)?;
-        areas.insert(case["area"].as_str().context("a question without an area")?.to_owned());
+        areas.insert(case["area"].as_str().context("a case has no area")?.to_owned());
     }
     let (url, differences) = (format!("http://{address}"), dir.join("differences.jsonl"));
-    let mut args =
-        vec![url.as_str(), "--no-load", "--show", "0", "--json", differences.to_str().context("a path")?];
+    let mut args = vec![
+        url.as_str(),
+        "--no-load",
+        "--show",
+        "0",
+        "--json",
+        differences.to_str().context("the path is not UTF-8")?,
+    ];
     for area in areas.iter().filter(|area| !["push", "otlp"].contains(&area.as_str())) {
         args.extend(["--area", area]);
     }
-    run("check.py", &args)?;
+    run_script("check.py", &args)?;
     let mut found = BTreeMap::new();
     for line in std::fs::read_to_string(&differences)?.lines() {
         let difference: Value = serde_json::from_str(line)?;
-        let id = difference["case"]["id"].as_str().context("a question without a name")?.to_owned();
+        let id = difference["case"]["id"].as_str().context("a case has no ID")?.to_owned();
         found.insert(id, difference["came"].clone());
     }
     Ok(found)
 }
 
-fn check(found: &BTreeMap<String, Value>) -> Result<()> {
+fn check_only_intentional(found: &BTreeMap<String, Value>) -> Result<()> {
     let found: BTreeSet<&str> = found.keys().map(String::as_str).collect();
-    let expected: BTreeSet<&str> = ON_PURPOSE.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
-    let (new, gone): (Vec<_>, Vec<_>) =
+    let expected: BTreeSet<&str> =
+        INTENTIONAL_DIFFERENCES.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
+    let (unexpected, resolved): (Vec<_>, Vec<_>) =
         (found.difference(&expected).collect(), expected.difference(&found).collect());
-    ensure!(new.is_empty(), "other answers than Loki's: {new:?}");
-    ensure!(gone.is_empty(), "answered as by Loki, and still listed as different: {gone:?}");
+    ensure!(unexpected.is_empty(), "responses differ from Loki's: {unexpected:?}");
+    ensure!(resolved.is_empty(), "cases now match Loki but are still listed as different: {resolved:?}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the recorded answers in ../shared/logql; make test runs it where they are"]
-async fn recorded_answers_of_loki_are_given_from_memory_and_from_disk() -> Result<()> {
+#[ignore = "needs the recorded Loki responses in ../shared/logql; make test runs it if they exist"]
+async fn matches_recorded_loki_responses() -> Result<()> {
     let flags = ["--proxy-enable-admin-api=true"];
-    let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
-    run("load.py", &[&format!("http://{}", tricord.http())])?;
-    let before = ask(tricord.http(), tricord.dir())?;
-    check(&before)?;
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    run_script("load.py", &[&format!("http://{}", tricord.http())])?;
+    let before = find_differences(tricord.http(), tricord.dir())?;
+    check_only_intentional(&before)?;
     tricord.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
-    ensure!(ask(tricord.http(), tricord.dir())? == before, "other answers once it is merged");
+    ensure!(find_differences(tricord.http(), tricord.dir())? == before, "responses changed after compaction");
     tricord.terminate().await?;
     tricord.restart().await?;
-    ensure!(ask(tricord.http(), tricord.dir())? == before, "other answers after a restart");
+    ensure!(find_differences(tricord.http(), tricord.dir())? == before, "responses changed after a restart");
 
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
-    run("load.py", &[&format!("http://{}", cluster.member("ingester-1")?.http)])?;
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    run_script("load.py", &[&format!("http://{}", cluster.member("ingester-1")?.http)])?;
     let proxy = cluster.member("proxy-1")?.http.clone();
-    ensure!(ask(&proxy, tricord.dir())? == before, "other answers from a cluster");
+    ensure!(find_differences(&proxy, tricord.dir())? == before, "a cluster returns different responses");
     Ok(())
 }

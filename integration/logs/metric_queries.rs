@@ -5,25 +5,25 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const SECOND: i64 = 1_000_000_000;
+const SECOND_NS: i64 = 1_000_000_000;
 const LINES: i64 = 4_000;
 
 /// Returns request log line `n` as logfmt or JSON. In some JSON lines, `took` is not a number. The stream
 /// `taken` also has a `took` label, which collides with the extracted field.
-fn line(form: &str, n: i64) -> String {
+fn line(line_format: &str, n: i64) -> String {
     let (path, took) = (["/", "/cart", "/pay"][n as usize % 3], n * 7919 % 3600);
     let (bytes, cost) = (n * 104_729 % 9_000_000, format!("{}.{:02}", n % 90, n * 31 % 100));
-    let slow = if n % 50 == 7 { "\"never\"".to_owned() } else { took.to_string() };
-    match form {
+    let took_json = if n % 50 == 7 { "\"never\"".to_owned() } else { took.to_string() };
+    match line_format {
         "logfmt" => format!(
             "msg=\"served {n} times\" path={path} took={took} spent={cost}s size={bytes}B cost={cost} user=u{}",
             n % 700
         ),
         _ => format!(
-            r#"{{"msg":"served {n} times","path":"{path}","took":{slow},"spent":"{took}ms","size":"{bytes}","cost":-{cost},"user":"u{}"}}"#,
+            r#"{{"msg":"served {n} times","path":"{path}","took":{took_json},"spent":"{took}ms","size":"{bytes}","cost":-{cost},"user":"u{}"}}"#,
             n % 700
         ),
     }
@@ -50,46 +50,46 @@ const QUERIES: [&str; 18] = [
     r#"sum by (path) (last_over_time({form="json"} | json | unwrap size [1h]))"#,
 ];
 
-async fn ask(client: &Client, end_ns: i64) -> Result<Vec<Value>> {
-    let mut answers = Vec::new();
+async fn run_queries(client: &TestClient, end_ns: i64) -> Result<Vec<Value>> {
+    let mut results = Vec::new();
     for query in QUERIES {
         let time = end_ns.to_string();
-        let answer = client.get("/loki/api/v1/query", &[("query", query), ("time", &time)]).await?;
-        let answer: Value = serde_json::from_str(&answer.success().context(query)?.text())?;
-        ensure!(answer["data"]["result"][0]["value"][1].is_string(), "{query}: {answer}");
-        answers.push(answer["data"]["result"].clone());
+        let response = client.get("/loki/api/v1/query", &[("query", query), ("time", &time)]).await?;
+        let response: Value = serde_json::from_str(&response.success().context(query)?.text())?;
+        ensure!(response["data"]["result"][0]["value"][1].is_string(), "{query}: {response}");
+        results.push(response["data"]["result"].clone());
     }
-    Ok(answers)
+    Ok(results)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn numbers_in_lines_are_the_same_from_memory_and_from_disk() -> Result<()> {
-    let single = Single::start(BINARY).await?;
+async fn metric_queries_match_between_memory_and_disk() -> Result<()> {
+    let single = SingleProcess::start(BINARY).await?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs() as i64;
-    let first_ns = (now - 3_000) * SECOND;
-    let streams = ["json", "logfmt", "taken"].map(|form| {
-        let mut labels = json!({"form": form});
-        if form == "taken" {
+    let first_ns = (now - 3_000) * SECOND_NS;
+    let streams = ["json", "logfmt", "taken"].map(|line_format| {
+        let mut labels = json!({"form": line_format});
+        if line_format == "taken" {
             labels["took"] = json!("6");
         }
-        let value = |n: i64| json!([(first_ns + n * SECOND / 2).to_string(), line(form, n)]);
+        let value = |n: i64| json!([(first_ns + n * SECOND_NS / 2).to_string(), line(line_format, n)]);
         json!({"stream": labels, "values": (0..LINES).map(value).collect::<Vec<_>>()})
     });
     let body = json!({ "streams": streams }).to_string();
     let client = single.client();
     client.post("/loki/api/v1/push", &[("Content-Type", "application/json")], body).await?.success()?;
 
-    let end_ns = first_ns + LINES * SECOND / 2;
-    let before = ask(&client, end_ns).await?;
+    let end_ns = first_ns + LINES * SECOND_NS / 2;
+    let before = run_queries(&client, end_ns).await?;
     // Compute one result independently, in case both read paths have the same bug.
-    let slow = (0..LINES).filter(|n| n % 50 != 7 && n * 7919 % 3600 > 2000 && n % 3 == 1).count();
+    let expected = (0..LINES).filter(|n| n % 50 != 7 && n * 7919 % 3600 > 2000 && n % 3 == 1).count();
     let pair = before[0].as_array().into_iter().flatten().find(|pair| pair["metric"]["path"] == "/cart");
     let count = pair.and_then(|pair| pair["value"][1].as_str()?.parse::<usize>().ok());
-    ensure!(count == Some(slow), "{slow}: {}", before[0]);
+    ensure!(count == Some(expected), "{expected}: {}", before[0]);
 
     for step in ["flush", "merge"] {
         client.post(&format!("/api/v1/admin/{step}"), &[], "").await?.success()?;
-        for ((query, before), after) in QUERIES.iter().zip(&before).zip(ask(&client, end_ns).await?) {
+        for ((query, before), after) in QUERIES.iter().zip(&before).zip(run_queries(&client, end_ns).await?) {
             ensure!(*before == after, "after {step}, {query}:\n{before}\n{after}");
         }
     }

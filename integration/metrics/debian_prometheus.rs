@@ -8,15 +8,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
-use tricord_testkit::{Client, Single, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kills a child process when dropped.
-struct Peer(Child);
+struct ChildGuard(Child);
 
-impl Peer {
+impl ChildGuard {
     fn start(program: &str, args: &[String], log: &Path) -> Result<Self> {
         let log = std::fs::File::create(log)?;
         let child = Command::new(program).args(args).stdout(Stdio::null()).stderr(log).spawn();
@@ -24,7 +24,7 @@ impl Peer {
     }
 }
 
-impl Drop for Peer {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // The process may already have exited.
         let _ = self.0.kill();
@@ -32,40 +32,47 @@ impl Drop for Peer {
     }
 }
 
-struct Scraped {
-    tricord: Single,
-    prometheus: Client,
-    address: String,
-    _peers: Vec<Peer>,
+struct ScrapeFixture {
+    tricord: SingleProcess,
+    prometheus: TestClient,
+    prometheus_address: String,
+    _children: Vec<ChildGuard>,
     _dir: TempDir,
 }
 
-async fn scrape() -> Result<Scraped> {
-    let tricord = Single::start(BINARY).await?;
+async fn start_scraping() -> Result<ScrapeFixture> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let dir = TempDir::new()?;
-    let [port, node] = free_ports::<2>()?;
+    let [port, exporter_port] = free_ports::<2>()?;
     let config = format!(
         "global: {{scrape_interval: 1s}}\n\
          scrape_configs:\n\
          - {{job_name: prometheus, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}\n\
-         - {{job_name: node, static_configs: [{{targets: ['127.0.0.1:{node}']}}]}}\n\
+         - {{job_name: node, static_configs: [{{targets: ['127.0.0.1:{exporter_port}']}}]}}\n\
          remote_write:\n\
          - {{url: 'http://{}/api/v1/write', queue_config: {{batch_send_deadline: 1s}}}}\n",
         tricord.http()
     );
     let file = dir.path().join("prometheus.yml");
     std::fs::write(&file, config)?;
-    let exporter_args = [format!("--web.listen-address=127.0.0.1:{node}")];
-    let exporter = Peer::start("prometheus-node-exporter", &exporter_args, &dir.path().join("node.log"))?;
+    let exporter_args = [format!("--web.listen-address=127.0.0.1:{exporter_port}")];
+    let exporter =
+        ChildGuard::start("prometheus-node-exporter", &exporter_args, &dir.path().join("node.log"))?;
     let args = [
         format!("--config.file={}", file.display()),
         format!("--storage.tsdb.path={}", dir.path().join("data").display()),
         format!("--web.listen-address=127.0.0.1:{port}"),
     ];
-    let peer = Peer::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
+    let server = ChildGuard::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
     let address = format!("127.0.0.1:{port}");
-    let prometheus = Client::new(&address);
-    Ok(Scraped { tricord, prometheus, address, _peers: vec![exporter, peer], _dir: dir })
+    let prometheus = TestClient::new(&address);
+    Ok(ScrapeFixture {
+        tricord,
+        prometheus,
+        prometheus_address: address,
+        _children: vec![exporter, server],
+        _dir: dir,
+    })
 }
 
 /// Queries over the counters, gauges and classic histograms of both scrape targets.
@@ -117,48 +124,54 @@ const QUERIES: [&str; 44] = [
 ];
 
 /// Parses a range query result into series, sorted by labels.
-fn series(data: &Value) -> Vec<(String, Vec<(f64, f64)>)> {
+fn parse_series(data: &Value) -> Vec<(String, Vec<(f64, f64)>)> {
     let number = |value: &Value| value.as_str().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
     let point = |pair: &Value| (pair[0].as_f64().unwrap_or_default(), number(&pair[1]));
-    let one = |series: &Value| {
+    let parse_one = |series: &Value| {
         let mut labels: Vec<_> = series["metric"].as_object().into_iter().flatten().collect();
         labels.sort_by_key(|(name, _)| *name);
         (format!("{labels:?}"), series["values"].as_array().into_iter().flatten().map(point).collect())
     };
-    let mut all: Vec<_> = data["result"].as_array().into_iter().flatten().map(one).collect();
-    all.sort_by(|a, b| a.0.cmp(&b.0));
-    all
+    let mut parsed: Vec<_> = data["result"].as_array().into_iter().flatten().map(parse_one).collect();
+    parsed.sort_by(|a, b| a.0.cmp(&b.0));
+    parsed
 }
 
-fn close(a: f64, b: f64) -> bool {
+fn approx_eq(a: f64, b: f64) -> bool {
     (a.is_nan() && b.is_nan()) || a == b || (a - b).abs() <= 1e-9 * a.abs().max(b.abs())
 }
 
-fn check_same(query: &str, ours: &Value, theirs: &Value) -> Result<()> {
-    let (ours, theirs) = (series(ours), series(theirs));
-    let names =
-        |of: &[(String, Vec<(f64, f64)>)]| of.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
-    ensure!(names(&ours) == names(&theirs), "{query}: {:?} against {:?}", names(&ours), names(&theirs));
-    for ((name, our), (_, their)) in ours.iter().zip(&theirs) {
-        let same =
-            our.len() == their.len() && our.iter().zip(their).all(|(a, b)| a.0 == b.0 && close(a.1, b.1));
-        ensure!(same, "{query} {name}: {our:?} against {their:?}");
+fn ensure_same_result(query: &str, ours: &Value, theirs: &Value) -> Result<()> {
+    let (ours, theirs) = (parse_series(ours), parse_series(theirs));
+    let names = |series: &[(String, Vec<(f64, f64)>)]| {
+        series.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()
+    };
+    ensure!(
+        names(&ours) == names(&theirs),
+        "{query}: series differ: Tricord has {:?}, Prometheus has {:?}",
+        names(&ours),
+        names(&theirs)
+    );
+    for ((name, our_points), (_, their_points)) in ours.iter().zip(&theirs) {
+        let is_equal = our_points.len() == their_points.len()
+            && our_points.iter().zip(their_points).all(|(a, b)| a.0 == b.0 && approx_eq(a.1, b.1));
+        ensure!(is_equal, "{query} {name}: Tricord has {our_points:?}, Prometheus has {their_points:?}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_as_prometheus_does() -> Result<()> {
-    let scraped = scrape().await?;
-    let client = scraped.tricord.client();
-    let enough = || async {
+async fn query_results_match_prometheus() -> Result<()> {
+    let fixture = start_scraping().await?;
+    let client = fixture.tricord.client();
+    let has_enough_scrapes = || async {
         for job in ["prometheus", "node"] {
             let count = client.value(&format!("count_over_time(up{{job=\"{job}\"}}[5m])"), None).await?;
             ensure!(count >= 30.0, "{count} scrapes of {job}");
         }
         Ok(())
     };
-    eventually(LIMIT, enough).await?;
+    eventually(TIMEOUT, has_enough_scrapes).await?;
     // Avoid evaluating exactly at a scrape timestamp, because ranges are left-open in Prometheus 3 but closed
     // in Debian's 2.42. Skip the last seconds, whose samples may still be in flight.
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64().floor() - 4.0 + 0.0137;
@@ -167,20 +180,20 @@ async fn answers_as_prometheus_does() -> Result<()> {
         let parameters = [("query", query), ("start", start.as_str()), ("end", end.as_str()), ("step", "2")];
         let ours = client.api("/api/v1/query_range", &parameters).await.with_context(|| query)?;
         let theirs =
-            scraped.prometheus.api("/api/v1/query_range", &parameters).await.with_context(|| query)?;
-        check_same(query, &ours, &theirs)?;
+            fixture.prometheus.api("/api/v1/query_range", &parameters).await.with_context(|| query)?;
+        ensure_same_result(query, &ours, &theirs)?;
     }
-    promtool(scraped.tricord.http(), &scraped.address)
+    compare_promtool_output(fixture.tricord.http(), &fixture.prometheus_address)
 }
 
 /// A tenant that exceeds its rate limit must get a status that Prometheus retries. Prometheus drops samples
 /// that are rejected with 429.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limited_tenant_loses_nothing() -> Result<()> {
+async fn rate_limited_tenant_loses_no_samples() -> Result<()> {
     // The rate is above the scrape rate, but the burst is smaller than one scrape. Debian's build does not
     // send the configured headers, so the limit applies to the default tenant.
     let flags = ["--ingester-limits-unnamed-rate=3000", "--ingester-limits-unnamed-burst=200"];
-    let tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let dir = TempDir::new()?;
     let [port] = free_ports::<1>()?;
     let config = format!(
@@ -197,39 +210,42 @@ async fn a_limited_tenant_loses_nothing() -> Result<()> {
         format!("--storage.tsdb.path={}", dir.path().join("data").display()),
         format!("--web.listen-address=127.0.0.1:{port}"),
     ];
-    let _peer = Peer::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
-    let prometheus = Client::new(&format!("127.0.0.1:{port}"));
-    let count = async |what: &str| {
-        prometheus.value(&format!("sum(prometheus_remote_storage_samples_{what}_total)"), None).await
+    let _prometheus = ChildGuard::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
+    let prometheus = TestClient::new(&format!("127.0.0.1:{port}"));
+    let count = async |outcome: &str| {
+        prometheus.value(&format!("sum(prometheus_remote_storage_samples_{outcome}_total)"), None).await
     };
-    eventually(LIMIT, async || {
+    eventually(TIMEOUT, async || {
         let (retried, dropped) = (count("retried").await?, count("failed").await?);
-        ensure!(retried > 0.0 || dropped > 0.0, "the limit is not met yet");
+        ensure!(retried > 0.0 || dropped > 0.0, "the rate limit has not been reached yet");
         Ok(())
     })
     .await?;
     let client = tricord.client();
-    let enough = || async {
+    let has_enough_scrapes = || async {
         let scrapes = client.value("count_over_time(up[5m])", None).await?;
         ensure!(scrapes >= 8.0, "{scrapes} scrapes");
         Ok(())
     };
-    eventually(LIMIT, enough).await?;
+    eventually(TIMEOUT, has_enough_scrapes).await?;
     let dropped = count("failed").await?;
     ensure!(dropped == 0.0, "{dropped} samples were dropped");
     Ok(())
 }
 
 /// Checks that `promtool query instant` prints the same result for Tricord and Prometheus.
-fn promtool(ours: &str, theirs: &str) -> Result<()> {
-    let ask = |address: &str| -> Result<String> {
+fn compare_promtool_output(tricord_address: &str, prometheus_address: &str) -> Result<()> {
+    let run_query = |address: &str| -> Result<String> {
         let url = format!("http://{address}");
         let output = Command::new("promtool").args(["query", "instant", &url, "count(up)"]).output()?;
         ensure!(output.status.success(), "promtool: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(text.split('@').next().unwrap_or_default().trim().to_owned())
     };
-    let (ours, theirs) = (ask(ours)?, ask(theirs)?);
-    ensure!(ours == theirs && ours.contains("=> 2"), "{ours:?} against {theirs:?}");
+    let (ours, theirs) = (run_query(tricord_address)?, run_query(prometheus_address)?);
+    ensure!(
+        ours == theirs && ours.contains("=> 2"),
+        "promtool printed {ours:?} for Tricord and {theirs:?} for Prometheus"
+    );
     Ok(())
 }

@@ -18,35 +18,44 @@ mod shrink;
 mod wire;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::Single;
+use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// The seeds that `make test` runs.
-const SEEDS: &str = "1..5";
-const QUERIES: usize = 200;
+const DEFAULT_SEEDS: &str = "1..5";
+const DEFAULT_QUERIES_PER_SEED: usize = 200;
 
 /// Parses one seed (`3`) or a range with an exclusive end (`1..5`).
-fn seeds(text: &str) -> Result<Vec<u64>> {
-    let (from, until) = text.split_once("..").unwrap_or((text, ""));
-    let from: u64 = from.trim().parse().with_context(|| format!("seeds {text:?} are not like 3 or 1..5"))?;
-    let until = match until.trim() {
-        "" => from + 1,
-        until => until.parse().with_context(|| format!("seeds {text:?} are not like 3 or 1..5"))?,
+fn parse_seeds(text: &str) -> Result<Vec<u64>> {
+    let (start, end) = text.split_once("..").unwrap_or((text, ""));
+    let start: u64 = start.trim().parse().with_context(|| {
+        format!("invalid seeds {text:?}; expected a number such as 3 or a range such as 1..5")
+    })?;
+    let end = match end.trim() {
+        "" => start + 1,
+        end => end.parse().with_context(|| {
+            format!("invalid seeds {text:?}; expected a number such as 3 or a range such as 1..5")
+        })?,
     };
-    ensure!(from < until && until - from <= 1_000_000, "seeds {text:?} are none or too many");
-    Ok((from..until).collect())
+    ensure!(start < end && end - start <= 1_000_000, "seed range {text:?} must contain 1 to 1000000 seeds");
+    Ok((start..end).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_queries_are_answered_as_prometheus_answers_them() -> Result<()> {
-    let setting = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-    let seeds = seeds(setting("FUZZ_SEEDS").as_deref().unwrap_or(SEEDS))?;
-    let queries = setting("FUZZ_QUERIES").map_or(Ok(QUERIES), |text| text.parse()).context("FUZZ_QUERIES")?;
-    let tricord = Single::builder(BINARY).flags(["--retention=0"]).start().await?;
+async fn random_queries_match_prometheus() -> Result<()> {
+    let env_var = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+    let seeds = parse_seeds(env_var("FUZZ_SEEDS").as_deref().unwrap_or(DEFAULT_SEEDS))?;
+    let queries = env_var("FUZZ_QUERIES")
+        .map_or(Ok(DEFAULT_QUERIES_PER_SEED), |text| text.parse())
+        .context("FUZZ_QUERIES")?;
+    let tricord = SingleProcess::builder(BINARY).flags(["--retention=0"]).start().await?;
     let report = run::run(&tricord.client(), &seeds, queries).await?;
     println!("{report}");
-    ensure!(report.answered > report.asked / 2, "most queries were refused: the grammar is off\n{report}");
+    ensure!(
+        report.succeeded > report.total / 2,
+        "most queries were rejected; check the query generator\n{report}"
+    );
     ensure!(report.differences.is_empty(), "{} differences", report.differences.len());
     Ok(())
 }

@@ -5,10 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
 /// Length of the interval that each delta covers.
-const STEP_MS: i64 = 10_000;
+const DELTA_INTERVAL_MS: i64 = 10_000;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 fn now_ms() -> Result<i64> {
@@ -16,10 +16,9 @@ fn now_ms() -> Result<i64> {
 }
 
 /// Sends the OTLP delta of one interval and returns the response body.
-async fn increment(otlp: &Client, start_ms: i64, value: i64) -> Result<String> {
+async fn send_delta(otlp: &TestClient, start_ms: i64, value: i64) -> Result<String> {
     let ns = |ms: i64| format!("{ms}000000");
-    let point =
-        json!({ "startTimeUnixNano": ns(start_ms), "timeUnixNano": ns(start_ms + STEP_MS), "asInt": value });
+    let point = json!({ "startTimeUnixNano": ns(start_ms), "timeUnixNano": ns(start_ms + DELTA_INTERVAL_MS), "asInt": value });
     let sum = json!({ "isMonotonic": true, "aggregationTemporality": 1, "dataPoints": [point] });
     let metrics = json!([{ "name": "orders", "sum": sum }]);
     let body = json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": metrics }] }] });
@@ -28,32 +27,33 @@ async fn increment(otlp: &Client, start_ms: i64, value: i64) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn increments_count_once_in_whatever_order_they_come() -> Result<()> {
-    let mut tricord = Single::start(BINARY).await?;
-    let start_ms = now_ms()? - 24 * STEP_MS;
+async fn deltas_count_once_in_any_arrival_order() -> Result<()> {
+    let mut tricord = SingleProcess::start(BINARY).await?;
+    let start_ms = now_ms()? - 24 * DELTA_INTERVAL_MS;
     let mut sum = 0;
-    for (at, step) in [1, 2, 5, 6, 4, 5, 9, 8, 10, 3, 7, 3, 10].into_iter().enumerate() {
-        let otlp = Client::new(tricord.otlp_http());
-        let said = increment(&otlp, start_ms + step * STEP_MS, 1 << step).await?;
-        ensure!(said == "{}", "interval {step}: {said}");
+    for (index, step) in [1, 2, 5, 6, 4, 5, 9, 8, 10, 3, 7, 3, 10].into_iter().enumerate() {
+        let otlp = TestClient::new(tricord.otlp_http());
+        let response = send_delta(&otlp, start_ms + step * DELTA_INTERVAL_MS, 1 << step).await?;
+        ensure!(response == "{}", "interval {step}: {response}");
         sum |= 1 << step;
         let total = tricord.client().value("orders_total", None).await?;
-        ensure!(total == f64::from(sum), "after interval {step}: {total}, not {sum}");
-        if at == 6 {
+        ensure!(total == f64::from(sum), "after interval {step}: total is {total}, expected {sum}");
+        if index == 6 {
             tricord.kill().await?;
             tricord.restart().await?;
         }
     }
     // A different value for the same interval suggests a second client with the same labels. The response
     // recommends setting `service.instance.id`.
-    let said = increment(&Client::new(tricord.otlp_http()), start_ms + 10 * STEP_MS, 5).await?;
-    ensure!(said.contains("service.instance.id"), "{said}");
+    let response =
+        send_delta(&TestClient::new(tricord.otlp_http()), start_ms + 10 * DELTA_INTERVAL_MS, 5).await?;
+    ensure!(response.contains("service.instance.id"), "{response}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_exemplar_does_not_fail_the_samples_beside_it() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn old_exemplar_does_not_fail_samples_in_same_request() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let now_ms = now_ms()?;
     let exemplar = |timestamp| Exemplar { labels: vec![Label::new("trace_id", "ab")], value: 1.0, timestamp };
     let series = TimeSeries {
@@ -65,7 +65,11 @@ async fn an_old_exemplar_does_not_fail_the_samples_beside_it() -> Result<()> {
     let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
     let body = WriteRequest { timeseries: vec![series] }.body()?;
     let client = tricord.client();
-    client.post("/api/v1/write", &headers, body).await?.success().context("the samples are fine")?;
+    client
+        .post("/api/v1/write", &headers, body)
+        .await?
+        .success()
+        .context("the valid samples were rejected")?;
     ensure!(client.value("orders_total", None).await? == 7.0);
     let range = [("query", "orders_total"), ("start", "0"), ("end", &format!("{}", now_ms / 1000 + 1))];
     let found = client.api("/api/v1/query_exemplars", &range).await?;

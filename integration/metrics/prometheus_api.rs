@@ -5,36 +5,36 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exemplars_are_found_by_any_expression_over_their_series() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn exemplar_query_accepts_any_expression() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let at = now_ms() / 1000;
+    let now_s = now_ms() / 1000;
     client
         .import(&format!(
-            "latency_bucket{{le=\"0.5\"}} 3 # {{trace_id=\"aa01\",span_id=\"01\"}} 0.25 {at}.125\n\
-             latency_bucket{{le=\"+Inf\"}} 4 # {{trace_id=\"aa02\"}} 0.75 {at}\n\
-             other 1 # {{trace_id=\"aa03\"}} 1 {at}\n"
+            "latency_bucket{{le=\"0.5\"}} 3 # {{trace_id=\"aa01\",span_id=\"01\"}} 0.25 {now_s}.125\n\
+             latency_bucket{{le=\"+Inf\"}} 4 # {{trace_id=\"aa02\"}} 0.75 {now_s}\n\
+             other 1 # {{trace_id=\"aa03\"}} 1 {now_s}\n"
         ))
         .await?;
-    let exemplars = |labels: Value, value: &str, time: Value| json!({"labels": labels, "value": value, "timestamp": time});
-    let first = exemplars(json!({"trace_id": "aa01", "span_id": "01"}), "0.25", json!(at as f64 + 0.125));
-    let second = exemplars(json!({"trace_id": "aa02"}), "0.75", json!(at));
+    let exemplar = |labels: Value, value: &str, time: Value| json!({"labels": labels, "value": value, "timestamp": time});
+    let first = exemplar(json!({"trace_id": "aa01", "span_id": "01"}), "0.25", json!(now_s as f64 + 0.125));
+    let second = exemplar(json!({"trace_id": "aa02"}), "0.75", json!(now_s));
     let series = |le: &str| json!({"__name__": "latency_bucket", "le": le});
-    let both = json!([
+    let expected = json!([
         {"seriesLabels": series("+Inf"), "exemplars": [second]},
         {"seriesLabels": series("0.5"), "exemplars": [first]},
     ]);
-    let (start, end) = ((at - 60).to_string(), (at + 60).to_string());
+    let (start, end) = ((now_s - 60).to_string(), (now_s + 60).to_string());
     let query = "histogram_quantile(0.9, sum by (le) (rate(latency_bucket[5m])))";
     for flushed in [false, true] {
         if flushed {
@@ -43,31 +43,31 @@ async fn exemplars_are_found_by_any_expression_over_their_series() -> Result<()>
         let found = client
             .api("/api/v1/query_exemplars", &[("query", query), ("start", &start), ("end", &end)])
             .await?;
-        ensure!(found == both, "{found}");
+        ensure!(found == expected, "{found}");
         // Without `start` and `end`, the query covers all time. It may have several selectors.
-        let two = "latency_bucket{le=\"0.5\"} + on () other";
-        let found = client.api("/api/v1/query_exemplars", &[("query", two)]).await?;
+        let two_selectors = "latency_bucket{le=\"0.5\"} + on () other";
+        let found = client.api("/api/v1/query_exemplars", &[("query", two_selectors)]).await?;
         let names: Vec<&Value> =
             found.as_array().into_iter().flatten().map(|s| &s["seriesLabels"]["__name__"]).collect();
         ensure!(names == [&json!("latency_bucket"), &json!("other")], "{found}");
-        let early = (at - 1).to_string();
-        let before = [("query", query), ("start", start.as_str()), ("end", early.as_str())];
-        let none = client.api("/api/v1/query_exemplars", &before).await?;
-        ensure!(none == json!([]), "{none}");
+        let early = (now_s - 1).to_string();
+        let earlier_range = [("query", query), ("start", start.as_str()), ("end", early.as_str())];
+        let empty = client.api("/api/v1/query_exemplars", &earlier_range).await?;
+        ensure!(empty == json!([]), "{empty}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bound_that_a_data_node_finds_is_named() -> Result<()> {
+async fn data_node_limit_error_names_the_setting() -> Result<()> {
     let flags = ["--proxy-max-samples=50", "--proxy-max-series=5"];
-    let tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     let start = now_ms() - 100_000;
     let series: Vec<RemoteSeries> = (0..10i64)
         .map(|n| {
             let series = RemoteSeries::new("m", &[("n", &n.to_string())]);
-            (0..20).fold(series, |series, at| series.at(start + at * 1000, at as f64))
+            (0..20).fold(series, |series, index| series.with_sample(start + index * 1000, index as f64))
         })
         .collect();
     client.remote_write(&series).await?;
@@ -84,20 +84,24 @@ async fn a_bound_that_a_data_node_finds_is_named() -> Result<()> {
         ("/api/v1/label/n/values", "once", "max_series"),
     ] {
         let parameters = [("query", query), ("match[]", query)];
-        let answer = client.get(path, &parameters).await?;
-        let text = answer.text();
+        let response = client.get(path, &parameters).await?;
+        let text = response.text();
         if setting.is_empty() {
-            ensure!(answer.status == 200, "{query}: {text}");
+            ensure!(response.status == 200, "{query}: {text}");
             continue;
         }
-        ensure!(answer.status == 422 && text.contains("\"execution\""), "{query}: {} {text}", answer.status);
+        ensure!(
+            response.status == 422 && text.contains("\"execution\""),
+            "{query}: {} {text}",
+            response.status
+        );
         ensure!(text.contains(setting), "{query}: {text}");
     }
     Ok(())
 }
 
 /// Returns the value of a metric from `/metrics`, summed over all label sets.
-pub(crate) async fn metric(client: &Client, name: &str) -> Result<f64> {
+pub(crate) async fn sum_metric(client: &TestClient, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let lines =
         text.lines().filter(|line| line.strip_prefix(name).is_some_and(|r| r.starts_with([' ', '{'])));
@@ -110,89 +114,101 @@ pub(crate) async fn metric(client: &Client, name: &str) -> Result<f64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_nodes_stop_when_the_asker_goes() -> Result<()> {
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+async fn data_nodes_cancel_fragments_on_disconnect_and_timeout() -> Result<()> {
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
-    let queriers: Vec<Client> = cluster
+    let queriers: Vec<TestClient> = cluster
         .members()
         .filter(|member| member.role == "querier")
-        .map(|member| Client::new(&member.http))
+        .map(|member| TestClient::new(&member.http))
         .collect();
     ensure!(queriers.len() == 3, "{} data nodes", queriers.len());
     let start_ms = now_ms() - 3_600_000;
     let series: Vec<RemoteSeries> = (0..200i64)
         .map(|n| {
             let series = RemoteSeries::new("load", &[("n", &n.to_string())]);
-            (0..1000).fold(series, |series, at| series.at(start_ms + at * 3000, (at * n % 977) as f64))
+            (0..1000).fold(series, |series, index| {
+                series.with_sample(start_ms + index * 3000, (index * n % 977) as f64)
+            })
         })
         .collect();
-    eventually(LIMIT, || ingester.remote_write(&series)).await?;
+    eventually(TIMEOUT, || ingester.remote_write(&series)).await?;
     let sum = |name: &'static str| {
         let queriers = queriers.clone();
         async move {
             let mut sum = 0.0;
             for querier in &queriers {
-                sum += metric(querier, name).await?;
+                sum += sum_metric(querier, name).await?;
             }
             Ok::<_, anyhow::Error>(sum)
         }
     };
     const RUNNING: &str = "tricord_pool_queries_running";
     const CANCELLED: &str = "tricord_querier_fragments_cancelled_total";
-    ensure!(sum(CANCELLED).await? == 0.0, "cancelled before anybody went");
+    ensure!(sum(CANCELLED).await? == 0.0, "fragments were canceled before the client disconnected");
 
     // This query takes minutes: it sorts 1,000 values for each of 200 series at each of 11,000 steps.
     let start = (start_ms / 1000 + 3000).to_string();
     let end = (start_ms / 1000 + 3000 + 11_000).to_string();
-    let slow = [
+    let slow_query = [
         ("query", "quantile_over_time(0.9, load[5h])"),
         ("start", start.as_str()),
         ("end", end.as_str()),
         ("step", "1"),
     ];
-    let asking = tokio::spawn({
-        let (proxy, slow) = (proxy.clone(), slow.map(|(name, value)| (name, value.to_owned())));
+    let request = tokio::spawn({
+        let (proxy, slow_query) = (proxy.clone(), slow_query.map(|(name, value)| (name, value.to_owned())));
         async move {
-            let slow: Vec<(&str, &str)> = slow.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            proxy.post_form("/api/v1/query_range", &slow).await
+            let slow_query: Vec<(&str, &str)> =
+                slow_query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+            proxy.post_form("/api/v1/query_range", &slow_query).await
         }
     });
-    let all_run = || async {
+    let all_running = || async {
         let running = sum(RUNNING).await?;
-        ensure!(running >= 3.0, "{running} fragments run");
+        ensure!(running >= 3.0, "only {running} fragments are running");
         Ok(())
     };
-    eventually(LIMIT, all_run).await?;
+    eventually(TIMEOUT, all_running).await?;
     // Aborting the request closes its connection.
-    asking.abort();
+    request.abort();
     ensure!(
-        asking.await.is_err_and(|error| error.is_cancelled()),
-        "the query has ended before it was given up"
+        request.await.is_err_and(|error| error.is_cancelled()),
+        "the query finished before it was aborted"
     );
     let stopped = || async {
         let (running, cancelled) = (sum(RUNNING).await?, sum(CANCELLED).await?);
-        ensure!(running == 0.0 && cancelled >= 3.0, "{running} run, {cancelled} were cancelled");
-        ensure!(metric(&proxy, "tricord_proxy_queries_running").await? == 0.0, "the query keeps its turn");
+        ensure!(
+            running == 0.0 && cancelled >= 3.0,
+            "{running} fragments are running, {cancelled} were canceled"
+        );
+        ensure!(
+            sum_metric(&proxy, "tricord_proxy_queries_running").await? == 0.0,
+            "the query still holds its admission slot"
+        );
         Ok(())
     };
-    eventually(LIMIT, stopped).await.context("after the asker went")?;
+    eventually(TIMEOUT, stopped).await.context("after the client disconnected")?;
 
     // A query timeout also cancels the fragments.
-    let mut late = slow.to_vec();
-    late.push(("timeout", "300ms"));
-    let answer = proxy.post_form("/api/v1/query_range", &late).await?;
-    ensure!(answer.status == 503 && answer.json()?["errorType"] == "timeout", "{}", answer.text());
+    let mut with_timeout = slow_query.to_vec();
+    with_timeout.push(("timeout", "300ms"));
+    let response = proxy.post_form("/api/v1/query_range", &with_timeout).await?;
+    ensure!(response.status == 503 && response.json()?["errorType"] == "timeout", "{}", response.text());
     let stopped = || async {
         let (running, cancelled) = (sum(RUNNING).await?, sum(CANCELLED).await?);
-        ensure!(running == 0.0 && cancelled >= 6.0, "{running} run, {cancelled} were cancelled");
+        ensure!(
+            running == 0.0 && cancelled >= 6.0,
+            "{running} fragments are running, {cancelled} were canceled"
+        );
         Ok(())
     };
-    eventually(LIMIT, stopped).await.context("after the deadline")
+    eventually(TIMEOUT, stopped).await.context("after the query timeout")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn samples_are_counted_over_all_shards() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn query_stats_count_samples_of_all_shards() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
     let lines = (0..40).map(|host| format!("load{{instance=\"host-{host}\",job=\"j\"}} {host}\n"));
     client.import(&lines.collect::<String>()).await?;
@@ -207,8 +223,8 @@ async fn samples_are_counted_over_all_shards() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_question_that_is_asked_again_and_again_sees_each_write_and_flush() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn repeated_query_sees_every_write_and_flush() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
     let mut hosts = Vec::new();
     for round in 0..6 {

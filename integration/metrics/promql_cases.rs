@@ -16,10 +16,10 @@ use anyhow::{Context, Result, ensure};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinSet;
 use tricord_promqltest::run_eval;
-use tricord_testkit::{LocalCluster, Shape, Single};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
-use corpus::State;
-use systems::{Asker, System};
+use corpus::ScriptFixture;
+use systems::{QueryRunner, SystemUnderTest};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
@@ -34,34 +34,34 @@ const FLAGS: [&str; 6] = [
 ];
 
 /// Number of fixtures that are written or queried concurrently.
-const WORKERS: usize = 6;
+const WORKER_COUNT: usize = 6;
 
 /// The results of one script.
 #[derive(Default)]
-struct Tally {
+struct ScriptStats {
     evals: usize,
-    asked: usize,
+    queries: usize,
     failed: Vec<String>,
     differences: Vec<String>,
 }
 
-type Report = BTreeMap<String, Tally>;
+type StatsByScript = BTreeMap<String, ScriptStats>;
 
 /// Writes every fixture to every system, then flushes. The loads of one fixture are written in order.
-async fn write_all(systems: &[System], states: &'static [State]) -> Result<()> {
-    let mut writing = JoinSet::new();
+async fn write_all(systems: &[SystemUnderTest], fixtures: &'static [ScriptFixture]) -> Result<()> {
+    let mut writers = JoinSet::new();
     for system in systems {
-        for worker in 0..WORKERS {
+        for worker in 0..WORKER_COUNT {
             let system = system.clone();
-            writing.spawn(async move {
-                for state in states.iter().skip(worker).step_by(WORKERS) {
-                    system.write(state).await?;
+            writers.spawn(async move {
+                for fixture in fixtures.iter().skip(worker).step_by(WORKER_COUNT) {
+                    system.write(fixture).await?;
                 }
                 Ok::<_, anyhow::Error>(())
             });
         }
     }
-    writing.join_all().await.into_iter().collect::<Result<()>>()?;
+    writers.join_all().await.into_iter().collect::<Result<()>>()?;
     for system in systems {
         system.flush().await?;
     }
@@ -69,34 +69,34 @@ async fn write_all(systems: &[System], states: &'static [State]) -> Result<()> {
 }
 
 /// Runs the `eval` commands of one fixture.
-fn ask(runtime: &Handle, systems: &[System], state: &State) -> Tally {
-    let mut asker = Asker::new(runtime, systems, state);
-    let mut tally = Tally { evals: state.evals.len(), ..Tally::default() };
-    for eval in &state.evals {
-        if let Err(error) = run_eval(&eval.as_shown(), &mut asker) {
-            tally.failed.push(format!("line {}: {}: {error}", eval.line, eval.query));
+fn run_evals(runtime: &Handle, systems: &[SystemUnderTest], fixture: &ScriptFixture) -> ScriptStats {
+    let mut runner = QueryRunner::new(runtime, systems, fixture);
+    let mut stats = ScriptStats { evals: fixture.evals.len(), ..ScriptStats::default() };
+    for eval in &fixture.evals {
+        if let Err(error) = run_eval(&eval.to_api_form(), &mut runner) {
+            stats.failed.push(format!("line {}: {}: {error}", eval.line, eval.query));
         }
     }
-    tally.asked = asker.asked;
-    tally.differences = asker.differences;
-    tally
+    stats.queries = runner.query_count;
+    stats.differences = runner.differences;
+    stats
 }
 
-fn ask_all(runtime: &Handle, systems: &[System], states: &[State]) -> Report {
-    let (next, report) = (Mutex::new(states.iter()), Mutex::new(Report::new()));
+fn run_all_evals(runtime: &Handle, systems: &[SystemUnderTest], fixtures: &[ScriptFixture]) -> StatsByScript {
+    let (pending, report) = (Mutex::new(fixtures.iter()), Mutex::new(StatsByScript::new()));
     std::thread::scope(|scope| {
-        for _ in 0..WORKERS {
+        for _ in 0..WORKER_COUNT {
             scope.spawn(|| {
                 loop {
-                    let state = next.lock().unwrap().next();
-                    let Some(state) = state else { break };
-                    let tally = ask(runtime, systems, state);
+                    let fixture = pending.lock().unwrap().next();
+                    let Some(fixture) = fixture else { break };
+                    let stats = run_evals(runtime, systems, fixture);
                     let mut report = report.lock().unwrap();
-                    let sum = report.entry(state.script.clone()).or_default();
-                    sum.evals += tally.evals;
-                    sum.asked += tally.asked;
-                    sum.failed.extend(tally.failed);
-                    sum.differences.extend(tally.differences);
+                    let script_stats = report.entry(fixture.script.clone()).or_default();
+                    script_stats.evals += stats.evals;
+                    script_stats.queries += stats.queries;
+                    script_stats.failed.extend(stats.failed);
+                    script_stats.differences.extend(stats.differences);
                 }
             });
         }
@@ -105,59 +105,64 @@ fn ask_all(runtime: &Handle, systems: &[System], states: &[State]) -> Report {
 }
 
 #[test]
-fn every_case_is_answered_alike_at_any_number_of_shards() -> Result<()> {
-    let folders = corpus::folders();
-    if folders.len() == 1 {
-        println!("only own cases: set PROMQLTEST_DIR to the folder of upstream's .test files");
+fn results_are_identical_at_any_shard_count() -> Result<()> {
+    let dirs = corpus::script_dirs();
+    if dirs.len() == 1 {
+        println!("skipping upstream scripts; set PROMQLTEST_DIR to the directory with their .test files");
     }
-    let mut states = Vec::new();
-    for folder in folders {
-        let of_folder = corpus::states(&folder)?;
-        ensure!(!of_folder.is_empty(), "there are no cases in {}", folder.name);
-        states.extend(of_folder);
+    let mut fixtures = Vec::new();
+    for dir in dirs {
+        let dir_fixtures = corpus::read_fixtures(&dir)?;
+        ensure!(!dir_fixtures.is_empty(), "there are no cases in {}", dir.name);
+        fixtures.extend(dir_fixtures);
     }
     // Leak the fixtures, because spawned tasks need a `'static` lifetime.
-    let states: &'static [State] = Vec::leak(states);
+    let fixtures: &'static [ScriptFixture] = Vec::leak(fixtures);
     let runtime = Runtime::new()?;
     let start = |shards: u32| {
         let flags = FLAGS.map(str::to_owned).into_iter().chain([format!("--shards={shards}")]);
-        runtime.block_on(Single::builder(BINARY).flags(flags).start())
+        runtime.block_on(SingleProcess::builder(BINARY).flags(flags).start())
     };
     let singles = [("1 shard", start(1)?), ("3 shards", start(3)?), ("7 shards", start(7)?)];
-    let shape = Shape { shards: 7, flags: FLAGS.map(str::to_owned).to_vec(), ..Shape::default() };
-    let cluster = runtime.block_on(LocalCluster::start(BINARY, &shape))?;
-    let single = |(name, single): &(&'static str, Single)| System {
+    let topology =
+        ClusterTopology { shards: 7, flags: FLAGS.map(str::to_owned).to_vec(), ..ClusterTopology::default() };
+    let cluster = runtime.block_on(LocalCluster::start(BINARY, &topology))?;
+    let to_system = |(name, to_system): &(&'static str, SingleProcess)| SystemUnderTest {
         name,
-        writer: single.client(),
-        reader: single.client(),
+        writer: to_system.client(),
+        reader: to_system.client(),
     };
-    let mut systems: Vec<System> = singles.iter().map(single).collect();
-    systems.push(System { name: "three data nodes", writer: cluster.ingester()?, reader: cluster.proxy()? });
+    let mut systems: Vec<SystemUnderTest> = singles.iter().map(to_system).collect();
+    systems.push(SystemUnderTest {
+        name: "three data nodes",
+        writer: cluster.ingester()?,
+        reader: cluster.proxy()?,
+    });
 
     let started = Instant::now();
-    runtime.block_on(write_all(&systems, states)).context("writing")?;
-    println!("{} states written and flushed in {:.1} s", states.len(), started.elapsed().as_secs_f64());
+    runtime.block_on(write_all(&systems, fixtures)).context("writing")?;
+    println!("{} fixtures written and flushed in {:.1} s", fixtures.len(), started.elapsed().as_secs_f64());
     let started = Instant::now();
-    let report = ask_all(runtime.handle(), &systems, states);
+    let report = run_all_evals(runtime.handle(), &systems, fixtures);
     let seconds = started.elapsed().as_secs_f64();
 
-    let mut all = Tally::default();
-    for (script, tally) in &report {
-        println!("{script}: passed {} of {} evals", tally.evals - tally.failed.len(), tally.evals);
-        tally.failed.iter().for_each(|failure| println!("  {failure}"));
-        tally.differences.iter().take(20).for_each(|difference| println!("  different: {difference}"));
-        all.evals += tally.evals;
-        all.asked += tally.asked;
-        all.failed.extend(tally.failed.iter().cloned());
-        all.differences.extend(tally.differences.iter().cloned());
+    let mut total = ScriptStats::default();
+    for (script, stats) in &report {
+        println!("{script}: passed {} of {} evals", stats.evals - stats.failed.len(), stats.evals);
+        stats.failed.iter().for_each(|failure| println!("  {failure}"));
+        stats.differences.iter().take(20).for_each(|difference| println!("  difference: {difference}"));
+        total.evals += stats.evals;
+        total.queries += stats.queries;
+        total.failed.extend(stats.failed.iter().cloned());
+        total.differences.extend(stats.differences.iter().cloned());
     }
-    let passed = all.evals - all.failed.len();
-    println!("all: passed {passed} of {} evals, with {} questions in {seconds:.1} s", all.evals, all.asked);
+    let passed = total.evals - total.failed.len();
     println!(
-        "systems with the same answers: {}",
-        systems.iter().map(|s| s.name).collect::<Vec<_>>().join(", ")
+        "total: passed {passed} of {} evals, with {} queries in {seconds:.1} s",
+        total.evals, total.queries
     );
-    ensure!(all.failed.is_empty(), "{} evals failed", all.failed.len());
-    ensure!(all.differences.is_empty(), "{} answers differ between systems", all.differences.len());
+    println!("compared systems: {}", systems.iter().map(|s| s.name).collect::<Vec<_>>().join(", "));
+    ensure!(total.failed.is_empty(), "{} evals failed", total.failed.len());
+    ensure!(total.differences.is_empty(), "{} responses differ between systems", total.differences.len());
     Ok(())
 }

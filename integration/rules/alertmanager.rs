@@ -11,51 +11,53 @@ use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-pub(super) struct Alertmanager {
+pub(super) struct MockAlertmanager {
     /// `host:port`
     pub(super) address: String,
     /// Alerts with their arrival times.
-    got: UnboundedReceiver<(Value, Timestamp)>,
+    received: UnboundedReceiver<(Value, Timestamp)>,
 }
 
-impl Alertmanager {
+impl MockAlertmanager {
     pub(super) async fn start() -> Result<Self> {
-        let (tell, got) = unbounded_channel();
-        let take = move |Json(alerts): Json<Vec<Value>>| async move {
+        let (sender, received) = unbounded_channel();
+        let handler = move |Json(alerts): Json<Vec<Value>>| async move {
             // Sending fails if the test has already finished.
-            alerts.into_iter().for_each(|alert| drop(tell.send((alert, Timestamp::now()))));
+            alerts.into_iter().for_each(|alert| drop(sender.send((alert, Timestamp::now()))));
             StatusCode::OK
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let router = Router::new().route("/api/v2/alerts", post(take));
+        let router = Router::new().route("/api/v2/alerts", post(handler));
         tokio::spawn(async move { axum::serve(listener, router).await });
-        Ok(Self { address, got })
+        Ok(Self { address, received })
     }
 
     /// Waits for the next alert.
-    pub(super) async fn next(&mut self, limit: Duration) -> Result<Value> {
-        let got = timeout(limit, self.got.recv()).await.context("no alert in time")?;
-        Ok(got.context("no server")?.0)
+    pub(super) async fn next_alert(&mut self, max_wait: Duration) -> Result<Value> {
+        let received =
+            timeout(max_wait, self.received.recv()).await.context("timeout waiting for an alert")?;
+        Ok(received.context("the mock server has stopped")?.0)
     }
 
     /// Returns the alerts received so far, with their arrival times.
-    pub(super) fn all(&mut self) -> Vec<(Value, Timestamp)> {
-        std::iter::from_fn(|| self.got.try_recv().ok()).collect()
+    pub(super) fn drain(&mut self) -> Vec<(Value, Timestamp)> {
+        std::iter::from_fn(|| self.received.try_recv().ok()).collect()
     }
 
     /// Waits for the next alert that was already resolved when it arrived.
-    pub(super) async fn resolved(&mut self, limit: Duration) -> Result<Value> {
-        timeout(limit, async {
+    pub(super) async fn next_resolved(&mut self, max_wait: Duration) -> Result<Value> {
+        timeout(max_wait, async {
             loop {
-                let (alert, came) = self.got.recv().await.context("no server")?;
-                let ends: Timestamp = alert["endsAt"].as_str().context("no end")?.parse()?;
-                if ends <= came {
+                let (alert, received_at) =
+                    self.received.recv().await.context("the mock server has stopped")?;
+                let ends_at: Timestamp = alert["endsAt"].as_str().context("alert has no endsAt")?.parse()?;
+                if ends_at <= received_at {
                     return Ok(alert);
                 }
             }
         })
         .await
-        .context("no alert has ended in time")?
+        .context("timeout waiting for a resolved alert")?
     }
 }

@@ -13,41 +13,41 @@ use rand::{Rng, SeedableRng};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Runs the same command on `file` with Tricord and promtool, and returns their outputs in that order.
-fn both(what: [&str; 2], file: &Path) -> Result<[Output; 2]> {
-    let [verb, thing] = what;
-    let ours = Command::new(BINARY).args([thing, verb]).arg(file).output()?;
-    Ok([ours, Command::new("promtool").args(what).arg(file).output()?])
+fn run_both_tools(promtool_args: [&str; 2], file: &Path) -> Result<[Output; 2]> {
+    let [verb, noun] = promtool_args;
+    let ours = Command::new(BINARY).args([noun, verb]).arg(file).output()?;
+    Ok([ours, Command::new("promtool").args(promtool_args).arg(file).output()?])
 }
 
-fn errors(output: &Output) -> String {
+fn stderr_text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// Returns the `line:column` positions that start the error lines. Skips `0:0`, which promtool prints for an
 /// unknown position.
-fn places(errors: &str, file: &Path) -> Vec<String> {
+fn error_positions(errors: &str, file: &Path) -> Vec<String> {
     let name = format!("{}: ", file.display());
-    let is_place = |word: &&str| {
+    let is_position = |word: &&str| {
         let numbers = word.split_once(':').map(|(line, column)| (line.parse::<u32>(), column.parse::<u32>()));
         matches!(numbers, Some((Ok(1..), Ok(1..))))
     };
     let lines = errors.lines().filter_map(|line| line.strip_prefix(&name));
-    lines.flat_map(|line| line.split(": ").take_while(is_place).map(str::to_owned)).collect()
+    lines.flat_map(|line| line.split(": ").take_while(is_position).map(str::to_owned)).collect()
 }
 
 #[test]
-fn promtool_refuses_the_same_rules_at_the_same_places() -> Result<()> {
+fn rejects_same_rules_at_same_positions_as_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("rules.yaml");
     let rule = |rule: &str| format!("groups:\n  - name: g\n    interval: 30s\n    rules:\n      - {rule}\n");
-    let good = [
+    let valid = [
         String::new(),
         rule("{record: 'a:b', expr: 1, labels: {a: 1}}"),
         rule("{alert: a b, expr: up, for: 1h30m, annotations: {a: '{{ $value | humanize }}'}}"),
         "groups: [{name: a, rules: [&x {record: a, expr: up}, {<<: *x, record: b}]}, {name: b, rules: []}]"
             .to_owned(),
     ];
-    let wrong = [
+    let invalid = [
         rule("{record: a, alert: b, expr: up}"),
         rule("{expr: up}"),
         rule("{record: a}"),
@@ -65,23 +65,29 @@ fn promtool_refuses_the_same_rules_at_the_same_places() -> Result<()> {
         "groups: 1".to_owned(),
         "groups: [".to_owned(),
     ];
-    for (text, is_good) in good.iter().map(|text| (text, true)).chain(wrong.iter().map(|text| (text, false)))
+    for (text, should_pass) in
+        valid.iter().map(|text| (text, true)).chain(invalid.iter().map(|text| (text, false)))
     {
         fs::write(&file, text)?;
-        let [ours, theirs] = both(["check", "rules"], &file)?;
-        let (said, their_words) = (errors(&ours), errors(&theirs));
-        ensure!(ours.status.success() == is_good, "{text}: {said}");
-        ensure!(theirs.status.success() == is_good, "promtool differs: {text}: {their_words}");
-        let found = places(&said, &file);
-        let missing: Vec<_> =
-            places(&their_words, &file).into_iter().filter(|place| !found.contains(place)).collect();
-        ensure!(missing.is_empty(), "{missing:?} of promtool are not in {said}");
+        let [ours, theirs] = run_both_tools(["check", "rules"], &file)?;
+        let (our_errors, their_errors) = (stderr_text(&ours), stderr_text(&theirs));
+        ensure!(ours.status.success() == should_pass, "{text}: {our_errors}");
+        ensure!(theirs.status.success() == should_pass, "promtool differs: {text}: {their_errors}");
+        let found = error_positions(&our_errors, &file);
+        let missing: Vec<_> = error_positions(&their_errors, &file)
+            .into_iter()
+            .filter(|position| !found.contains(position))
+            .collect();
+        ensure!(
+            missing.is_empty(),
+            "promtool reports errors at {missing:?}, but Tricord does not: {our_errors}"
+        );
     }
     Ok(())
 }
 
 #[test]
-fn rules_that_stand_twice_are_doubtful() -> Result<()> {
+fn duplicate_rules_are_lint_warnings() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("rules.yaml");
     fs::write(
@@ -129,7 +135,7 @@ tests:
 }
 
 #[test]
-fn promtool_passes_and_fails_the_same_tests() -> Result<()> {
+fn unit_test_verdicts_match_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("rules.yaml"), RULES)?;
     let file = dir.path().join("tests.yaml");
@@ -138,7 +144,7 @@ fn promtool_passes_and_fails_the_same_tests() -> Result<()> {
     let down =
         "{eval_time: 3m, alertname: Down, exp_alerts: [{exp_labels: {job: a, instance: 1, severity: page}, ";
     let count = |alert: &str| format!("{{labels: 'alerts:count{{alertname=\"{alert}\"}}', value: 1}}");
-    let all = [
+    let cases = [
         (alert(&format!("{down}exp_annotations: {{summary: 1 is 0}}}}]}}")), true),
         (alert(&format!("{down}exp_annotations: {{summary: 1 is 1}}}}]}}")), false),
         (alert(&format!("{down}}}]}}")), false),
@@ -176,11 +182,11 @@ fn promtool_passes_and_fails_the_same_tests() -> Result<()> {
         ("tests: [{input_series: [{series: 'up{', values: 1}]}]".to_owned(), false),
         ("group_eval_order: [a, a]\ntests: []".to_owned(), false),
     ];
-    for (text, is_good) in all {
+    for (text, should_pass) in cases {
         fs::write(&file, &text)?;
-        let [ours, theirs] = both(["test", "rules"], &file)?;
-        ensure!(ours.status.success() == is_good, "{text}: {}", errors(&ours));
-        ensure!(theirs.status.success() == is_good, "promtool differs: {text}: {}", errors(&theirs));
+        let [ours, theirs] = run_both_tools(["test", "rules"], &file)?;
+        ensure!(ours.status.success() == should_pass, "{text}: {}", stderr_text(&ours));
+        ensure!(theirs.status.success() == should_pass, "promtool differs: {text}: {}", stderr_text(&theirs));
     }
     Ok(())
 }
@@ -190,12 +196,12 @@ fn promtool_passes_and_fails_the_same_tests() -> Result<()> {
 fn random_rules(rng: &mut StdRng) -> String {
     let rules = ["{record: 'up:count', expr: count(up)}", "{alert: Zero, expr: up == 0}"];
     let mut text = format!("groups:\n- name: g\n  rules:\n  - {}\n  - {}\n", rules[0], rules[1]);
-    for at in 0..4 {
-        let (pending, keep) = (rng.random_range(0..4), rng.random_range(0..4));
+    for index in 0..4 {
+        let (pending, keep_firing) = (rng.random_range(0..4), rng.random_range(0..4));
         let expr = ["up == 0", "up > 0", "up:count < 2", "absent(up)"][rng.random_range(0..4)];
         let _ = writeln!(
             text,
-            "  - {{alert: A{at}, expr: '{expr}', for: {pending}m, keep_firing_for: {keep}m, labels: {{l: v{at}}}}}"
+            "  - {{alert: A{index}, expr: '{expr}', for: {pending}m, keep_firing_for: {keep_firing}m, labels: {{l: v{index}}}}}"
         );
     }
     text + "  - {record: 'firing:count', expr: 'count by (alertname) (ALERTS{alertstate=\"firing\"})'}\n"
@@ -207,7 +213,7 @@ fn random_input(rng: &mut StdRng) -> String {
         // Keep gaps short, because Debian's promtool still sees a sample that is exactly as old as the
         // lookback delta.
         let choices =
-            |at: usize| if at.is_multiple_of(3) { &["0", "1"][..] } else { &["0", "1", "_", "stale"] };
+            |index: usize| if index.is_multiple_of(3) { &["0", "1"][..] } else { &["0", "1", "_", "stale"] };
         let values: Vec<&str> =
             (0..30).map(choices).map(|choices| choices[rng.random_range(0..choices.len())]).collect();
         let _ =
@@ -217,17 +223,19 @@ fn random_input(rng: &mut StdRng) -> String {
 }
 
 /// Converts the series that `tricord rules test --debug` prints into one expectation per minute.
-fn expectations(data: &str) -> Result<String> {
+fn expectations_from_debug_output(data: &str) -> Result<String> {
     let mut minutes: BTreeMap<u32, Vec<String>> = (0..30).map(|minute| (minute, Vec::new())).collect();
-    let written = ["ALERTS", "ALERTS_FOR_STATE", "up:count", "firing:count"];
+    let recorded = ["ALERTS", "ALERTS_FOR_STATE", "up:count", "firing:count"];
     for line in data.lines() {
         let Some((labels, points)) = line.split_once("} ") else { continue };
-        if !written.iter().any(|name| labels.contains(&format!("__name__=\"{name}\""))) {
+        if !recorded.iter().any(|name| labels.contains(&format!("__name__=\"{name}\""))) {
             continue;
         }
         for point in points.split(' ') {
-            let (value, time) = point.split_once('@').context("a point has a time")?;
-            let samples = minutes.get_mut(&(time.parse::<u32>()? / 60)).context("a minute")?;
+            let (value, time) = point.split_once('@').context("point has no timestamp")?;
+            let samples = minutes
+                .get_mut(&(time.parse::<u32>()? / 60))
+                .context("timestamp is outside the test range")?;
             if value != "NaN" {
                 samples.push(format!("{{labels: '{labels}}}', value: {value}}}"));
             }
@@ -248,7 +256,7 @@ fn expectations(data: &str) -> Result<String> {
 /// Uses Tricord's results on random data as promtool's expectations: alert states, activation times and
 /// series recorded from `ALERTS`.
 #[test]
-fn promtool_sees_the_same_alerts_in_random_data() -> Result<()> {
+fn alerts_on_random_data_match_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tests.yaml");
     for seed in 0..20 {
@@ -258,19 +266,19 @@ fn promtool_sees_the_same_alerts_in_random_data() -> Result<()> {
         let last = "  - {expr: vector(1), eval_time: 29m, exp_samples: [{value: 1}]}\n";
         fs::write(&file, format!("{input}{last}"))?;
         let ours = Command::new(BINARY).args(["rules", "test", "--debug"]).arg(&file).output()?;
-        let data = errors(&ours);
+        let data = stderr_text(&ours);
         ensure!(ours.status.success() && data.contains("ALERTS"), "seed {seed}: {data}");
-        fs::write(&file, format!("{input}{}", expectations(&data)?))?;
-        let [ours, theirs] = both(["test", "rules"], &file)?;
-        ensure!(ours.status.success(), "seed {seed}: {}", errors(&ours));
-        ensure!(theirs.status.success(), "seed {seed}: promtool differs: {}", errors(&theirs));
+        fs::write(&file, format!("{input}{}", expectations_from_debug_output(&data)?))?;
+        let [ours, theirs] = run_both_tools(["test", "rules"], &file)?;
+        ensure!(ours.status.success(), "seed {seed}: {}", stderr_text(&ours));
+        ensure!(theirs.status.success(), "seed {seed}: promtool differs: {}", stderr_text(&theirs));
     }
     Ok(())
 }
 
 /// Files from promtool's upstream tests, with their arguments and expected exit codes. Debian's promtool is
 /// too old to run them.
-const RECORDED: [(&str, &[&str], i32); 20] = [
+const UPSTREAM_CASES: [(&str, &[&str], i32); 20] = [
     ("unittest.yml", &["test"], 0),
     ("long-period.yml", &["test"], 0),
     ("at-modifier-test.yml", &["test"], 0),
@@ -296,9 +304,9 @@ const RECORDED: [(&str, &[&str], i32); 20] = [
 // scripts/test.sh selects this test by the prefix `promtools_own_files`.
 #[test]
 #[ignore = "needs promtool's test data; make test runs it if PROMTOOL_DIR is set"]
-fn promtools_own_files_end_as_they_should() -> Result<()> {
+fn promtools_own_files_give_expected_exit_codes() -> Result<()> {
     let dir = PathBuf::from(std::env::var_os("PROMTOOL_DIR").context("PROMTOOL_DIR is not set")?);
-    for (name, arguments, code) in RECORDED {
+    for (name, arguments, code) in UPSTREAM_CASES {
         let file = dir.join(name);
         ensure!(file.exists(), "{} is missing", file.display());
         let output = Command::new(BINARY).arg("rules").args(arguments).arg(&file).output()?;

@@ -8,14 +8,14 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use serde_yaml_ng::Value as Yaml;
-use tricord_testkit::{Client, Single, eventually};
+use tricord_testkit::{SingleProcess, TestClient, eventually};
 
-use super::real_alertmanager::{Receiver, Stock};
-use super::{BINARY, LIMIT, write};
+use super::real_alertmanager::{RealAlertmanager, WebhookReceiver};
+use super::{BINARY, TIMEOUT, write_file};
 use crate::traces::apis::now_ns;
 
-const CONFIGURATION: &str = include_str!("../../deploy/monitoring/alertmanager.yaml");
-const PODS: usize = 250;
+const SHIPPED_CONFIG: &str = include_str!("../../deploy/monitoring/alertmanager.yaml");
+const POD_COUNT: usize = 250;
 
 const RULES: &str = r#"
 groups:
@@ -30,17 +30,17 @@ groups:
     annotations: { owner: "{{ if eq $labels.service_name `web` }}Web team{{ end }}" }
 "#;
 
-fn text(value: &Value) -> String {
+fn string_value(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
 /// Returns the shipped configuration with a webhook receiver and short group waits.
-fn configuration(url: &str) -> Result<String> {
-    let mut shipped: Yaml = serde_yaml_ng::from_str(CONFIGURATION)?;
-    let more = format!("webhook_configs: [{{ url: '{url}', send_resolved: false }}]");
-    let more: BTreeMap<String, Yaml> = serde_yaml_ng::from_str(&more)?;
+fn alertmanager_config(url: &str) -> Result<String> {
+    let mut shipped: Yaml = serde_yaml_ng::from_str(SHIPPED_CONFIG)?;
+    let webhook = format!("webhook_configs: [{{ url: '{url}', send_resolved: false }}]");
+    let webhook: BTreeMap<String, Yaml> = serde_yaml_ng::from_str(&webhook)?;
     let receiver = shipped["receivers"][0].as_mapping_mut().context("no receiver")?;
-    receiver.extend(more.into_iter().map(|(name, value)| (name.into(), value)));
+    receiver.extend(webhook.into_iter().map(|(name, value)| (name.into(), value)));
     let waits: BTreeMap<String, Yaml> = serde_yaml_ng::from_str("{ group_wait: 5s, group_interval: 5s }")?;
     let route = shipped["route"].as_mapping_mut().context("no route")?;
     route.extend(waits.into_iter().map(|(name, value)| (name.into(), value)));
@@ -49,22 +49,22 @@ fn configuration(url: &str) -> Result<String> {
 
 /// Sends traces that call `services` in order. The last service fails, and the error propagates to all its
 /// callers.
-async fn fail(client: &Client, services: &[&str], traces: Range) -> Result<()> {
+async fn send_failing_traces(client: &TestClient, services: &[&str], traces: TraceIdRange) -> Result<()> {
     let now = now_ns();
     let mut resources = Vec::new();
     for trace in traces {
-        let span = |id: usize, kind: u32| {
+        let span = |id: usize, content_type: u32| {
             json!({
-                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "name": "pay", "kind": kind,
+                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "name": "pay", "kind": content_type,
                 "parentSpanId": if id == 1 { String::new() } else { format!("{:016x}", id - 1) },
                 "startTimeUnixNano": now.to_string(), "endTimeUnixNano": (now + 1_000_000).to_string(),
                 "status": { "code": 2 },
             })
         };
-        for (at, service) in services.iter().enumerate() {
-            let called = span(2 * at + 1, 2);
-            let calls = (at + 1 < services.len()).then(|| span(2 * at + 2, 3));
-            let spans: Vec<Value> = std::iter::once(called).chain(calls).collect();
+        for (index, service) in services.iter().enumerate() {
+            let server_span = span(2 * index + 1, 2);
+            let client_span = (index + 1 < services.len()).then(|| span(2 * index + 2, 3));
+            let spans: Vec<Value> = std::iter::once(server_span).chain(client_span).collect();
             let name = json!({ "key": "service.name", "value": { "stringValue": service } });
             resources
                 .push(json!({ "resource": { "attributes": [name] }, "scopeSpans": [{ "spans": spans }] }));
@@ -75,23 +75,23 @@ async fn fail(client: &Client, services: &[&str], traces: Range) -> Result<()> {
     Ok(())
 }
 
-type Range = std::ops::Range<u32>;
+type TraceIdRange = std::ops::Range<u32>;
 
 /// Returns the alerts with this name from Alertmanager.
-async fn alerts(alertmanager: &Client, name: &str) -> Result<Vec<Value>> {
+async fn fetch_alerts(alertmanager: &TestClient, name: &str) -> Result<Vec<Value>> {
     let filter = format!("alertname=\"{name}\"");
-    let answer = alertmanager.get("/api/v2/alerts", &[("filter", &filter)]).await?.success()?.json()?;
-    Ok(answer.as_array().context("no list")?.clone())
+    let response = alertmanager.get("/api/v2/alerts", &[("filter", &filter)]).await?.success()?.json()?;
+    Ok(response.as_array().context("response is not an array")?.clone())
 }
 
 /// Checks that every alert of the storm was sent after `since` and has the correct incident. Returns their
 /// label sets.
-async fn storm(alertmanager: &Client, since: Timestamp) -> Result<BTreeSet<String>> {
-    let found = alerts(alertmanager, "Broken").await?;
-    ensure!(found.len() == 4 * PODS, "{} alerts", found.len());
+async fn check_storm_alerts(alertmanager: &TestClient, since: Timestamp) -> Result<BTreeSet<String>> {
+    let found = fetch_alerts(alertmanager, "Broken").await?;
+    ensure!(found.len() == 4 * POD_COUNT, "{} alerts", found.len());
     for alert in &found {
-        let updated: Timestamp = text(&alert["updatedAt"]).parse()?;
-        ensure!(updated > since, "not sent again: {alert}");
+        let updated: Timestamp = string_value(&alert["updatedAt"]).parse()?;
+        ensure!(updated > since, "alert was not resent: {alert}");
         let labels = &alert["labels"];
         let expected = match labels["service_name"].as_str() {
             Some("bank") => ("bank", Some("cause")),
@@ -106,8 +106,8 @@ async fn storm(alertmanager: &Client, since: Timestamp) -> Result<BTreeSet<Strin
 
 /// Checks that the always-firing alert names `cause`, and keeps the incident label that it was first sent
 /// with.
-async fn cause_is(alertmanager: &Client, cause: &str) -> Result<()> {
-    let found = alerts(alertmanager, "Watchdog").await?;
+async fn check_watchdog_cause(alertmanager: &TestClient, cause: &str) -> Result<()> {
+    let found = fetch_alerts(alertmanager, "Watchdog").await?;
     let [alert] = found.as_slice() else { anyhow::bail!("{found:?}") };
     ensure!(alert["annotations"]["incident_cause"] == cause, "{alert}");
     ensure!(alert["labels"]["incident"] == "Watchdog web", "{alert}");
@@ -115,15 +115,15 @@ async fn cause_is(alertmanager: &Client, cause: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
-    let (dir, receiver) = (tempfile::tempdir()?, Receiver::start().await?);
-    let stock = Stock::start(dir.path(), &configuration(&receiver.url)?)?;
-    let alertmanager = &stock.client;
-    eventually(LIMIT, || async { alertmanager.get("/-/ready", &[]).await?.success() }).await?;
-    let rules = write(dir.path(), "rules.yaml", RULES)?;
+async fn alert_storm_is_grouped_into_few_notifications() -> Result<()> {
+    let (dir, receiver) = (tempfile::tempdir()?, WebhookReceiver::start().await?);
+    let server = RealAlertmanager::start(dir.path(), &alertmanager_config(&receiver.url)?)?;
+    let alertmanager = &server.client;
+    eventually(TIMEOUT, || async { alertmanager.get("/-/ready", &[]).await?.success() }).await?;
+    let rules = write_file(dir.path(), "rules.yaml", RULES)?;
     let flags = [
         format!("--rule-files={}", rules.display()),
-        format!("--alertmanager=http://{}", stock.address),
+        format!("--alertmanager=http://{}", server.address),
         "--rules-incidents=true".to_owned(),
         "--rules-log-lines=1".to_owned(),
         "--rules-resend-delay=6s".to_owned(),
@@ -131,58 +131,61 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
         "--querier-span-metrics-interval=1s".to_owned(),
         "--external-url=http://tricord.example".to_owned(),
     ];
-    let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     // The watchdog fires before any traces exist for its service.
-    eventually(LIMIT, || async {
-        ensure!(alerts(alertmanager, "Watchdog").await?.len() == 1, "it does not fire");
+    eventually(TIMEOUT, || async {
+        ensure!(fetch_alerts(alertmanager, "Watchdog").await?.len() == 1, "the watchdog is not firing");
         Ok(())
     })
     .await?;
     let line = json!({"streams": [{"stream": {"service_name": "bank"}, "values": [[now_ns().to_string(), "error: no money"]]}]});
-    let kind = ("Content-Type", "application/json");
-    client.post("/loki/api/v1/push", &[kind], line.to_string()).await?.success()?;
-    fail(&client, &["web", "shop", "bank"], 1..21).await?;
-    eventually(LIMIT, || cause_is(alertmanager, "bank")).await?;
+    let content_type = ("Content-Type", "application/json");
+    client.post("/loki/api/v1/push", &[content_type], line.to_string()).await?.success()?;
+    send_failing_traces(&client, &["web", "shop", "bank"], 1..21).await?;
+    eventually(TIMEOUT, || check_watchdog_cause(alertmanager, "bank")).await?;
 
     let mut series = String::new();
-    for pod in 0..PODS {
+    for pod in 0..POD_COUNT {
         for service in ["web", "shop", "bank"] {
             writeln!(series, "broken{{service_name=\"{service}\",pod=\"{pod}\"}} 1")?;
         }
         writeln!(series, "broken{{job=\"node\",instance=\"{pod}\"}} 1")?;
     }
     client.import(&series).await?;
-    let labels = eventually(LIMIT, || storm(alertmanager, Timestamp::UNIX_EPOCH)).await?;
-    eventually(LIMIT, || async {
-        let told: BTreeSet<String> = receiver.incidents().into_iter().collect();
-        ensure!(told == ["Broken node", "Watchdog web", "bank"].map(str::to_owned).into(), "{told:?}");
+    let labels = eventually(TIMEOUT, || check_storm_alerts(alertmanager, Timestamp::UNIX_EPOCH)).await?;
+    eventually(TIMEOUT, || async {
+        let notified: BTreeSet<String> = receiver.incidents().into_iter().collect();
+        ensure!(
+            notified == ["Broken node", "Watchdog web", "bank"].map(str::to_owned).into(),
+            "{notified:?}"
+        );
         Ok(())
     })
     .await?;
     // Enrichment annotations are sent as soon as they are available.
-    eventually(LIMIT, || async {
-        let found = alerts(alertmanager, "Broken").await?;
-        let of = |service| found.iter().find(|alert| alert["labels"]["service_name"] == service);
-        let annotations = &of("bank").context("no alert")?["annotations"];
+    eventually(TIMEOUT, || async {
+        let found = fetch_alerts(alertmanager, "Broken").await?;
+        let alert_for = |service| found.iter().find(|alert| alert["labels"]["service_name"] == service);
+        let annotations = &alert_for("bank").context("no alert")?["annotations"];
         ensure!(annotations["log_lines"] == "error: no money" && annotations["owner"] == "Bank team");
-        let trace = text(&annotations["trace_url"]);
+        let trace = string_value(&annotations["trace_url"]);
         ensure!(trace.starts_with("http://tricord.example/api/v1/traces/"), "{annotations}");
         // Enrichment does not overwrite an annotation that the rule sets.
-        ensure!(of("web").context("no alert")?["annotations"]["owner"] == "Web team");
+        ensure!(alert_for("web").context("no alert")?["annotations"]["owner"] == "Web team");
         Ok(())
     })
     .await?;
-    let notices = receiver.incidents();
-    ensure!(notices.len() <= 5, "{} notices: {notices:?}", notices.len());
+    let notifications = receiver.incidents();
+    ensure!(notifications.len() <= 5, "{} notifications: {notifications:?}", notifications.len());
 
     // A new cause does not change the labels, even after a restart.
-    fail(&client, &["web", "shop", "bank", "store"], 100..180).await?;
-    eventually(LIMIT, || cause_is(alertmanager, "store")).await?;
+    send_failing_traces(&client, &["web", "shop", "bank", "store"], 100..180).await?;
+    eventually(TIMEOUT, || check_watchdog_cause(alertmanager, "store")).await?;
     tricord.kill().await?;
-    let killed = Timestamp::now();
+    let killed_at = Timestamp::now();
     tricord.restart().await?;
-    let after = eventually(LIMIT, || storm(alertmanager, killed)).await?;
-    ensure!(labels == after, "labels have changed");
+    let labels_after_restart = eventually(TIMEOUT, || check_storm_alerts(alertmanager, killed_at)).await?;
+    ensure!(labels == labels_after_restart, "labels have changed");
     Ok(())
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{Client, Process, Single, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
-use super::{BINARY, write};
+use super::{BINARY, write_file};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULES: &str = r#"
 groups:
@@ -32,32 +32,32 @@ groups:
 "#;
 
 /// Removes timestamps, durations and error messages from a response.
-fn timeless(value: &mut Value) {
+fn remove_volatile_fields(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for field in ["evaluationTime", "lastEvaluation", "activeAt", "lastError"] {
                 fields.remove(field);
             }
-            fields.values_mut().for_each(timeless);
+            fields.values_mut().for_each(remove_volatile_fields);
         }
-        Value::Array(values) => values.iter_mut().for_each(timeless),
+        Value::Array(values) => values.iter_mut().for_each(remove_volatile_fields),
         _ => {}
     }
 }
 
-async fn rules(client: &Client) -> Result<Value> {
-    let mut answer = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
-    let text = answer.to_string();
+async fn fetch_rules(client: &TestClient) -> Result<Value> {
+    let mut response = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let text = response.to_string();
     ensure!(!text.contains("unknown") && text.contains("firing"), "not every rule was evaluated: {text}");
-    timeless(&mut answer);
-    Ok(answer)
+    remove_volatile_fields(&mut response);
+    Ok(response)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn prometheus_tells_the_same_of_the_same_rules() -> Result<()> {
+async fn rules_api_matches_prometheus() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let file = write(dir.path(), "rules.yaml", RULES)?;
-    let config = write(dir.path(), "prometheus.yml", &format!("rule_files: ['{}']\n", file.display()))?;
+    let file = write_file(dir.path(), "rules.yaml", RULES)?;
+    let config = write_file(dir.path(), "prometheus.yml", &format!("rule_files: ['{}']\n", file.display()))?;
     let [port] = free_ports::<1>()?;
     let args = [
         format!("--config.file={}", config.display()),
@@ -65,11 +65,12 @@ async fn prometheus_tells_the_same_of_the_same_rules() -> Result<()> {
         format!("--web.listen-address=127.0.0.1:{port}"),
     ];
     let log = dir.path().join("prometheus.log");
-    let _prometheus = Process::start_as_given("prometheus", "prometheus".as_ref(), &args, &log)?;
-    let tricord = Single::builder(BINARY).flags([format!("--rule-files={}", file.display())]).start().await?;
-    let (ours, theirs) = (tricord.client(), Client::new(&format!("127.0.0.1:{port}")));
-    eventually(LIMIT, || async {
-        let (ours, theirs) = (rules(&ours).await?, rules(&theirs).await?);
+    let _prometheus = TestProcess::start_with_exact_args("prometheus", "prometheus".as_ref(), &args, &log)?;
+    let tricord =
+        SingleProcess::builder(BINARY).flags([format!("--rule-files={}", file.display())]).start().await?;
+    let (ours, theirs) = (tricord.client(), TestClient::new(&format!("127.0.0.1:{port}")));
+    eventually(TIMEOUT, || async {
+        let (ours, theirs) = (fetch_rules(&ours).await?, fetch_rules(&theirs).await?);
         ensure!(ours == theirs, "Tricord:\n{ours:#}\nPrometheus:\n{theirs:#}");
         Ok(())
     })

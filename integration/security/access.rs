@@ -5,15 +5,15 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use reqwest::Method;
-use tricord_testkit::Single;
+use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// The bcrypt hash of the password `secret`.
-pub(crate) const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
+pub(crate) const PASSWORD_HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 /// The SHA-256 hash of the token `abc`.
-pub(crate) const TOKEN: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+pub(crate) const TOKEN_SHA256: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
-const ACCESS: &str = "\
+const ACCESS_POLICY: &str = "\
 users:
   shop: {tenants: [shop], rights: [read]}
   pay: {tenants: [pay], rights: [read, write, admin]}
@@ -23,7 +23,7 @@ tokens:
 ";
 
 /// Routes that read a tenant's data.
-const READ: &[&str] = &[
+const READ_PATHS: &[&str] = &[
     "/api/v1/query?query=orders",
     "/api/v1/query_range?query=orders&start=0&end=1&step=1",
     "/api/v1/query_exemplars?query=orders&start=0&end=1",
@@ -70,7 +70,7 @@ const READ: &[&str] = &[
     "/jaeger/api/v3/services",
 ];
 /// Routes that modify a tenant's data or rules.
-const CHANGED: &[&str] = &[
+const WRITE_PATHS: &[&str] = &[
     "/api/v1/write",
     "/api/v1/import/prometheus",
     "/api/v1/otlp/v1/metrics",
@@ -94,106 +94,118 @@ const CHANGED: &[&str] = &[
     "/api/prom/rules/orders",
 ];
 /// Routes that expose information about all tenants.
-const CLUSTER: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster"];
+const CLUSTER_PATHS: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_comes_to_the_data_of_others() -> Result<()> {
+async fn every_route_enforces_tenant_isolation() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (web, access) = (dir.path().join("web.yaml"), dir.path().join("access.yaml"));
-    fs::write(&web, format!("basic_auth_users: {{shop: {HASH}, pay: {HASH}, all: {HASH}, none: {HASH}}}"))?;
-    fs::write(&access, ACCESS.replace("TOKEN", TOKEN))?;
+    fs::write(
+        &web,
+        format!(
+            "basic_auth_users: {{shop: {PASSWORD_HASH}, pay: {PASSWORD_HASH}, all: {PASSWORD_HASH}, none: {PASSWORD_HASH}}}"
+        ),
+    )?;
+    fs::write(&access, ACCESS_POLICY.replace("TOKEN", TOKEN_SHA256))?;
     let flags = [
         format!("--web-config={}", web.display()),
         format!("--access={}", access.display()),
         "--proxy-enable-admin-api".to_owned(),
     ];
-    let tricord = Single::builder(BINARY).flags(flags).start().await?;
-    let http = tricord_testkit::http().build()?;
-    let ask = async |method: Method, who: &str, tenant: Option<&str>, path: &str, body: &str| {
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let http = tricord_testkit::http_client_builder().build()?;
+    let send = async |method: Method, principal: &str, tenant: Option<&str>, path: &str, body: &str| {
         let mut request =
             http.request(method, format!("http://{}{path}", tricord.http())).body(body.to_owned());
-        request = match who {
+        request = match principal {
             "ci" => request.bearer_auth("abc"),
             name => request.basic_auth(name, Some("secret")),
         };
         if let Some(tenant) = tenant {
             request = request.header("X-Scope-OrgID", tenant);
         }
-        let answer = request.send().await?;
-        Ok::<_, anyhow::Error>((answer.status().as_u16(), answer.text().await?))
+        let response = request.send().await?;
+        Ok::<_, anyhow::Error>((response.status().as_u16(), response.text().await?))
     };
     let import = "/api/v1/import/prometheus";
-    for (who, tenant, body) in
+    for (principal, tenant, body) in
         [("ci", None, "orders 7"), ("all", Some("pay"), "orders 8"), ("pay", None, "paid 9")]
     {
-        let (status, text) = ask(Method::POST, who, tenant, import, body).await?;
-        ensure!(status < 300, "{who}: {status} {text}");
+        let (status, text) = send(Method::POST, principal, tenant, import, body).await?;
+        ensure!(status < 300, "{principal}: {status} {text}");
     }
     // A user with exactly one tenant needs no tenant header.
-    for (who, expected) in [("shop", "\"7\""), ("pay", "\"8\"")] {
-        let (_, text) = ask(Method::GET, who, None, "/api/v1/query?query=orders", "").await?;
-        ensure!(text.contains(expected), "{who}: {text}");
+    for (principal, expected) in [("shop", "\"7\""), ("pay", "\"8\"")] {
+        let (_, text) = send(Method::GET, principal, None, "/api/v1/query?query=orders", "").await?;
+        ensure!(text.contains(expected), "{principal}: {text}");
     }
-    for path in READ {
-        let (status, text) = ask(Method::GET, "shop", Some("pay"), path, "").await?;
+    for path in READ_PATHS {
+        let (status, text) = send(Method::GET, "shop", Some("pay"), path, "").await?;
         ensure!(
             status == 403 && !text.contains("orders") && !text.contains("paid"),
             "{path}: {status} {text}"
         );
-        let (status, text) = ask(Method::GET, "shop", Some("shop"), path, "").await?;
+        let (status, text) = send(Method::GET, "shop", Some("shop"), path, "").await?;
         ensure!(status != 403 && status != 401 && !text.contains("paid"), "{path}: {status} {text}");
-        let (status, _) = ask(Method::GET, "ci", None, path, "").await?;
-        ensure!(status == 403, "{path}: who only writes reads");
+        let (status, _) = send(Method::GET, "ci", None, path, "").await?;
+        ensure!(status == 403, "{path}: a write-only token was allowed to read");
     }
-    for path in CHANGED {
-        for (who, tenant) in [("pay", Some("shop")), ("shop", None), ("none", None), ("all", Some("a b"))] {
-            let (status, text) = ask(Method::POST, who, tenant, path, "orders 1").await?;
-            let is_refused = if who == "all" { status >= 400 } else { status == 403 };
-            ensure!(is_refused, "{who}, {tenant:?}, {path}: {status} {text}");
+    for path in WRITE_PATHS {
+        for (principal, tenant) in
+            [("pay", Some("shop")), ("shop", None), ("none", None), ("all", Some("a b"))]
+        {
+            let (status, text) = send(Method::POST, principal, tenant, path, "orders 1").await?;
+            let is_denied = if principal == "all" { status >= 400 } else { status == 403 };
+            ensure!(is_denied, "{principal}, {tenant:?}, {path}: {status} {text}");
         }
     }
-    for path in CLUSTER {
-        let (status, _) = ask(Method::GET, "pay", None, path, "").await?;
+    for path in CLUSTER_PATHS {
+        let (status, _) = send(Method::GET, "pay", None, path, "").await?;
         ensure!(status == 403, "{path}: {status}");
-        let (status, _) = ask(Method::GET, "all", None, path, "").await?;
+        let (status, _) = send(Method::GET, "all", None, path, "").await?;
         ensure!(status == 200, "{path}: {status}");
     }
-    let (_, text) = ask(Method::GET, "all", Some("shop"), "/api/v1/query?query=orders", "").await?;
-    ensure!(text.contains("\"7\""), "somebody has changed it: {text}");
+    let (_, text) = send(Method::GET, "all", Some("shop"), "/api/v1/query?query=orders", "").await?;
+    ensure!(text.contains("\"7\""), "a denied request modified the data: {text}");
 
     // An `OPTIONS` request does not bypass authentication.
     let grpc = "/jaeger.storage.v2.TraceReader/GetServices";
     let options = http.request(Method::OPTIONS, format!("http://{}{grpc}", tricord.http()));
     let options = options.header("Access-Control-Request-Method", "POST").header("X-Scope-OrgID", "pay");
-    ensure!(options.send().await?.status() == 401, "a service answers nobody");
+    ensure!(options.send().await?.status() == 401, "the gRPC service accepted an unauthenticated request");
 
     // A token stops working after it is removed from the file.
-    fs::write(&access, ACCESS.replace("TOKEN", &TOKEN.replace('a', "b")))?;
-    let withdrawn = async || {
-        let (status, _) = ask(Method::POST, "ci", None, import, "orders 9").await?;
+    fs::write(&access, ACCESS_POLICY.replace("TOKEN", &TOKEN_SHA256.replace('a', "b")))?;
+    let is_revoked = async || {
+        let (status, _) = send(Method::POST, "ci", None, import, "orders 9").await?;
         ensure!(status == 401, "{status}");
         Ok(())
     };
-    tricord_testkit::eventually(std::time::Duration::from_secs(60), withdrawn).await.context("the token")
+    tricord_testkit::eventually(std::time::Duration::from_secs(60), is_revoked)
+        .await
+        .context("waiting for the token to be revoked")
 }
 
 /// `check-web-config` warns about users that appear in only one of the web configuration and the access file.
 #[test]
-fn the_check_finds_users_of_one_file_alone() -> Result<()> {
+fn check_warns_about_users_missing_from_either_file() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (web, access) = (dir.path().join("web.yaml"), dir.path().join("access.yaml"));
-    fs::write(&web, format!("basic_auth_users: {{shop: {HASH}, pay: {HASH}}}"))?;
+    fs::write(&web, format!("basic_auth_users: {{shop: {PASSWORD_HASH}, pay: {PASSWORD_HASH}}}"))?;
     let check = |text: &str| -> Result<(bool, String)> {
         fs::write(&access, text)?;
         let mut command = Command::new(BINARY);
         let output = command.arg("check-web-config").arg(&web).arg("--access").arg(&access).output()?;
-        let said = [output.stdout, output.stderr].concat();
-        Ok((output.status.success(), String::from_utf8(said)?))
+        let message = [output.stdout, output.stderr].concat();
+        Ok((output.status.success(), String::from_utf8(message)?))
     };
-    let (is_good, said) =
+    let (is_valid, message) =
         check("users: {shop: {tenants: [a], rights: [read]}, pya: {tenants: [b], rights: [read]}}")?;
-    ensure!(is_good && said.contains("pay may do nothing") && said.contains("pya cannot come in"), "{said}");
-    let (is_good, said) = check("users: {shop: {tenants: [a], rights: [reed]}}")?;
-    ensure!(!is_good && said.contains("reed"), "{said}");
+    ensure!(
+        is_valid && message.contains("pay has no permissions") && message.contains("pya cannot authenticate"),
+        "{message}"
+    );
+    let (is_valid, message) = check("users: {shop: {tenants: [a], rights: [reed]}}")?;
+    ensure!(!is_valid && message.contains("reed"), "{message}");
     Ok(())
 }

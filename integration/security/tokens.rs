@@ -6,61 +6,71 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{LocalCluster, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, eventually};
 
-use crate::faults::tricord;
+use crate::faults::run_tricord;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a POST if there is a body and a GET otherwise. Returns the status and the response body.
-async fn ask(http: &str, token: &str, path: &str, body: Option<&str>) -> Result<(u16, String)> {
-    let (client, url) = (tricord_testkit::http().build()?, format!("http://{http}{path}"));
+async fn send_with_token(http: &str, token: &str, path: &str, body: Option<&str>) -> Result<(u16, String)> {
+    let (client, url) = (tricord_testkit::http_client_builder().build()?, format!("http://{http}{path}"));
     let request = match body {
         Some(body) => client.post(url).body(body.to_owned()),
         None => client.get(url),
     };
-    let answer = request.bearer_auth(token).send().await?;
-    Ok((answer.status().as_u16(), answer.text().await?))
+    let response = request.bearer_auth(token).send().await?;
+    Ok((response.status().as_u16(), response.text().await?))
 }
 
-const IMPORT: &str = "/api/v1/import/prometheus";
-const QUERY: &str = "/api/v1/query?query=orders";
+const IMPORT_PATH: &str = "/api/v1/import/prometheus";
+const QUERY_PATH: &str = "/api/v1/query?query=orders";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_counts_at_once_everywhere_until_it_is_withdrawn() -> Result<()> {
+async fn token_is_valid_everywhere_from_creation_until_revocation() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let access = dir.path().join("access.yaml");
     std::fs::write(&access, "")?;
     let flags = vec!["--own-telemetry=false".to_owned(), format!("--access={}", access.display())];
-    let mut cluster = LocalCluster::start(BINARY, &Shape { flags, ..Shape::default() }).await?;
+    let mut cluster =
+        LocalCluster::start(BINARY, &ClusterTopology { flags, ..ClusterTopology::default() }).await?;
     let metadata = cluster.metadata_addresses();
-    let tenant = async |args: &[&str]| {
+    let tenant_command = async |args: &[&str]| {
         let args = [&["tenant"], args, &["--metadata", &metadata]].concat();
-        tricord(&args).await
+        run_tricord(&args).await
     };
     let (ingester, proxy) =
         (cluster.member("ingester-1")?.http.clone(), cluster.member("proxy-1")?.http.clone());
 
-    let error = tenant(&["token", "shop-sender"]).await.err().context("it is for nobody")?.to_string();
+    let error = tenant_command(&["token", "shop-sender"])
+        .await
+        .err()
+        .context("a token without tenants was created")?
+        .to_string();
     ensure!(error.contains("is new"), "{error}");
-    let make = ["token", "shop-sender", "--tenants", "shop", "--rights", "write"];
-    let first = eventually(LIMIT, || tenant(&make)).await?.trim().to_owned();
+    let create_args = ["token", "shop-sender", "--tenants", "shop", "--rights", "write"];
+    let first = eventually(TIMEOUT, || tenant_command(&create_args)).await?.trim().to_owned();
     // Even the first request must be accepted, because a client drops its data after a 401.
-    let (status, text) = ask(&ingester, &first, IMPORT, Some("orders 7\n")).await?;
+    let (status, text) = send_with_token(&ingester, &first, IMPORT_PATH, Some("orders 7\n")).await?;
     ensure!(status < 300, "{status} {text}");
-    let reader = tenant(&["token", "grafana", "--tenants", "shop,pay", "--rights", "read"]).await?;
-    let (status, text) = ask(&proxy, reader.trim(), QUERY, None).await?;
-    ensure!(status == 403 && text.contains("X-Scope-OrgID"), "which of both? {status} {text}");
-    let (status, _) = ask(&proxy, &first, QUERY, None).await?;
-    ensure!(status == 403, "who writes does not read: {status}");
-    let (status, _) = ask(&ingester, "tricord_wrong", IMPORT, Some("orders 8\n")).await?;
+    let reader = tenant_command(&["token", "grafana", "--tenants", "shop,pay", "--rights", "read"]).await?;
+    let (status, text) = send_with_token(&proxy, reader.trim(), QUERY_PATH, None).await?;
+    ensure!(
+        status == 403 && text.contains("X-Scope-OrgID"),
+        "a token with two tenants should require the tenant header: {status} {text}"
+    );
+    let (status, _) = send_with_token(&proxy, &first, QUERY_PATH, None).await?;
+    ensure!(status == 403, "a write-only token was allowed to read: {status}");
+    let (status, _) = send_with_token(&ingester, "tricord_wrong", IMPORT_PATH, Some("orders 8\n")).await?;
     ensure!(status == 401, "{status}");
 
     // Rotate the token: add a second secret, then revoke the first.
-    let second = tenant(&["token", "shop-sender"]).await?.trim().to_owned();
-    let list = async || -> Result<Value> { Ok(serde_json::from_str(&tenant(&["tokens", "--json"]).await?)?) };
-    let is_used = async || {
+    let second = tenant_command(&["token", "shop-sender"]).await?.trim().to_owned();
+    let list = async || -> Result<Value> {
+        Ok(serde_json::from_str(&tenant_command(&["tokens", "--json"]).await?)?)
+    };
+    let find_used_secret = async || {
         let tokens = list().await?;
         let secrets = tokens["tokens"][1]["secrets"].as_array().context("no secrets")?.clone();
         let (used, unused): (Vec<Value>, Vec<Value>) =
@@ -68,36 +78,37 @@ async fn a_token_counts_at_once_everywhere_until_it_is_withdrawn() -> Result<()>
         ensure!(used.len() == 1 && unused.len() == 1, "{tokens}");
         Ok(used[0]["id"].as_str().context("no id")?.to_owned())
     };
-    let used = eventually(LIMIT, is_used).await?;
-    tenant(&["revoke", "shop-sender", "--secret", &used]).await?;
-    let is_withdrawn = async || {
-        let (status, text) = ask(&ingester, &first, IMPORT, Some("orders 9\n")).await?;
+    let used = eventually(TIMEOUT, find_used_secret).await?;
+    tenant_command(&["revoke", "shop-sender", "--secret", &used]).await?;
+    let is_revoked = async || {
+        let (status, text) = send_with_token(&ingester, &first, IMPORT_PATH, Some("orders 9\n")).await?;
         ensure!(status == 401, "{status} {text}");
         Ok(())
     };
-    eventually(LIMIT, is_withdrawn).await?;
+    eventually(TIMEOUT, is_revoked).await?;
 
     // While the metadata group is down, cached tokens keep working. An unknown token cannot be verified, so
     // it gets 503.
     for member in ["metadata-1", "metadata-2", "metadata-3"] {
         cluster.kill(member).await?;
     }
-    let (status, text) = ask(&ingester, &second, IMPORT, Some("orders 10\n")).await?;
+    let (status, text) = send_with_token(&ingester, &second, IMPORT_PATH, Some("orders 10\n")).await?;
     ensure!(status < 300, "{status} {text}");
-    let (status, text) = ask(&ingester, "tricord_new", IMPORT, Some("orders 11\n")).await?;
+    let (status, text) = send_with_token(&ingester, "tricord_new", IMPORT_PATH, Some("orders 11\n")).await?;
     ensure!(status == 503, "{status} {text}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_identity_providers_tokens_are_taken() -> Result<()> {
+async fn accepts_oidc_tokens() -> Result<()> {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let (issuer, server) = issuer(&key).await?;
+    let (issuer, server) = start_issuer(&key).await?;
     let dir = tempfile::tempdir()?;
     let access = dir.path().join("access.yaml");
     let grants = "[{claim: groups, value: shop, tenants: [shop], rights: [write]}]";
     std::fs::write(&access, format!("oidc: {{issuer: '{issuer}', audience: tricord, grants: {grants}}}"))?;
-    let tricord = Single::builder(BINARY).flags([format!("--access={}", access.display())]).start().await?;
+    let tricord =
+        SingleProcess::builder(BINARY).flags([format!("--access={}", access.display())]).start().await?;
     let token = |groups: &str| {
         let claims = serde_json::json!({
             "iss": issuer, "aud": "tricord", "groups": [groups], "exp": jiff::Timestamp::now().as_second() + 600,
@@ -108,16 +119,18 @@ async fn an_identity_providers_tokens_are_taken() -> Result<()> {
         };
         jsonwebtoken::encode(&header, &claims, &jsonwebtoken::EncodingKey::from_ec_der(&key.serialize_der()))
     };
-    let (status, text) = ask(tricord.http(), &token("shop")?, IMPORT, Some("orders 7\n")).await?;
+    let (status, text) =
+        send_with_token(tricord.http(), &token("shop")?, IMPORT_PATH, Some("orders 7\n")).await?;
     ensure!(status < 300, "{status} {text}");
     // The first rejection is logged with its reason and without the token. Further ones are rate limited.
     let (valid, guest) = (token("shop")?, token("guests")?);
     let (payload, _) = valid.rsplit_once('.').context("no signature")?;
     let (_, signature) = guest.rsplit_once('.').context("no signature")?;
     let (status, text) =
-        ask(tricord.http(), &format!("{payload}.{signature}"), IMPORT, Some("orders 7\n")).await?;
+        send_with_token(tricord.http(), &format!("{payload}.{signature}"), IMPORT_PATH, Some("orders 7\n"))
+            .await?;
     ensure!(status == 401, "{status} {text}");
-    let (status, text) = ask(tricord.http(), &guest, IMPORT, Some("orders 7\n")).await?;
+    let (status, text) = send_with_token(tricord.http(), &guest, IMPORT_PATH, Some("orders 7\n")).await?;
     ensure!(status == 403, "{status} {text}");
     let log = tricord.log();
     ensure!(log.matches("OIDC token rejected").count() == 1 && log.contains("invalid signature"), "{log}");
@@ -127,7 +140,7 @@ async fn an_identity_providers_tokens_are_taken() -> Result<()> {
 }
 
 /// Starts a mock OIDC provider that publishes `key`. Returns its issuer URL and its server task.
-async fn issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle<()>)> {
+async fn start_issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle<()>)> {
     use base64::Engine as _;
     let point = key.public_key_raw();
     let [x, y] = [&point[1..33], &point[33..65]]
@@ -135,11 +148,11 @@ async fn issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle
     let keys = serde_json::json!({"keys": [{"kty": "EC", "crv": "P-256", "alg": "ES256", "kid": "one", "x": x, "y": y}]});
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let issuer = format!("http://{}", listener.local_addr()?);
-    let about = serde_json::json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")});
-    let answer = |value: Value| axum::routing::get(move || std::future::ready(value.to_string()));
+    let discovery = serde_json::json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")});
+    let serve_json = |value: Value| axum::routing::get(move || std::future::ready(value.to_string()));
     let router = axum::Router::new()
-        .route("/.well-known/openid-configuration", answer(about))
-        .route("/keys", answer(keys));
+        .route("/.well-known/openid-configuration", serve_json(discovery))
+        .route("/keys", serve_json(keys));
     let server = tokio::spawn(async move {
         let shutdown = tricord_runtime::Shutdown::new();
         let served = tricord_http_server::serve_http(
@@ -148,7 +161,7 @@ async fn issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle
             shutdown,
             tricord_auth::Authenticator::default(),
         );
-        served.await.expect("the issuer serves");
+        served.await.expect("the mock OIDC provider failed");
     });
     Ok((issuer, server))
 }

@@ -8,13 +8,13 @@ use serde_yaml_ng::Value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// Every released setting. Never remove an entry from this file.
-const RELEASED: &str = include_str!("settings/released.yaml");
+const RELEASED_SETTINGS: &str = include_str!("settings/released.yaml");
 /// The same settings as `tricord config` prints them in the current version.
-const PRINTED: &str = include_str!("settings/printed.yaml");
+const PRINTED_SETTINGS: &str = include_str!("settings/printed.yaml");
 
 /// Command lines that cover every flag of the first release that is not a setting, and every setting that
 /// `tricord cluster` commands accept.
-const COMMANDS: [&str; 20] = [
+const RELEASED_COMMANDS: [&str; 20] = [
     "--version",
     "all --parent-pid=1",
     "ingester --parent-pid=1",
@@ -41,7 +41,7 @@ const COMMANDS: [&str; 20] = [
     "cluster drain 1 --config=x --metadata=a:1 --undo --no-wait --wait-s=5 --allow-fewer-copies --timeout-s=5",
 ];
 
-fn tricord(args: &[String], variables: &[(String, String)]) -> Output {
+fn run_tricord(args: &[String], variables: &[(String, String)]) -> Output {
     let mut command = Command::new(BINARY);
     for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
         command.env_remove(variable);
@@ -49,15 +49,15 @@ fn tricord(args: &[String], variables: &[(String, String)]) -> Output {
     command.args(args).envs(variables.iter().cloned()).output().expect("tricord starts")
 }
 
-fn config(args: &[String], variables: &[(String, String)]) -> String {
-    let output = tricord(&[&["config".to_owned()][..], args].concat(), variables);
+fn print_config(args: &[String], variables: &[(String, String)]) -> String {
+    let output = run_tricord(&[&["config".to_owned()][..], args].concat(), variables);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !error.contains("has no effect"), "{error}");
-    String::from_utf8(output.stdout).expect("settings are text")
+    String::from_utf8(output.stdout).expect("settings are valid UTF-8")
 }
 
 /// Maps the dotted path of each setting in a file to its value in flag or environment variable syntax.
-fn flat(yaml: &str) -> BTreeMap<String, String> {
+fn flatten_settings(yaml: &str) -> BTreeMap<String, String> {
     fn walk(prefix: &str, value: &Value, settings: &mut BTreeMap<String, String>) {
         let is_section = !["retention_classes", "ingester.limits.tenants"].contains(&prefix);
         let text =
@@ -84,23 +84,23 @@ fn flat(yaml: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn every_released_setting_has_its_key_its_flag_and_its_variable() {
+fn released_settings_work_as_key_flag_and_variable() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/server/settings/released.yaml");
-    assert_eq!(config(&[format!("--config={}", file.display())], &[]), PRINTED);
+    assert_eq!(print_config(&[format!("--config={}", file.display())], &[]), PRINTED_SETTINGS);
 
-    let released = flat(RELEASED);
+    let released = flatten_settings(RELEASED_SETTINGS);
     let flags: Vec<String> =
         released.iter().map(|(path, text)| format!("--{}={text}", path.replace(['.', '_'], "-"))).collect();
-    assert_eq!(config(&flags, &[]), PRINTED);
+    assert_eq!(print_config(&flags, &[]), PRINTED_SETTINGS);
 
     let variable = |path: &str| format!("TRICORD_{}", path.replace('.', "_").to_uppercase());
     let variables: Vec<(String, String)> =
         released.iter().map(|(path, text)| (variable(path), text.clone())).collect();
-    assert_eq!(config(&[], &variables), PRINTED);
+    assert_eq!(print_config(&[], &variables), PRINTED_SETTINGS);
 
     // Every value must differ from its default, or the checks above would not detect an ignored setting.
-    let defaults = flat(&config(&[], &[]));
-    let printed = flat(PRINTED);
+    let defaults = flatten_settings(&print_config(&[], &[]));
+    let printed = flatten_settings(PRINTED_SETTINGS);
     assert_eq!(printed.len(), released.len());
     for (path, text) in printed {
         assert_ne!(defaults.get(&path), Some(&text), "{path}");
@@ -108,11 +108,11 @@ fn every_released_setting_has_its_key_its_flag_and_its_variable() {
 }
 
 #[test]
-fn a_setting_is_given_by_one_of_its_names() {
+fn setting_aliases_conflict_in_files_and_override_in_flags() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tricord.yaml");
     std::fs::write(&file, "querier: { lease: 1s, lease_ms: 2000 }").unwrap();
-    let output = tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
+    let output = run_tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.contains("are the same setting"), "{error}");
 
@@ -122,9 +122,9 @@ fn a_setting_is_given_by_one_of_its_names() {
         (["--querier-lease=1s", "--querier-lease-ms=1200"], "lease: 1200ms"),
     ] {
         let flags = flags.map(str::to_owned);
-        assert!(config(&flags, &[]).contains(lease), "{flags:?}");
-        let [before, behind] = flags;
-        let output = tricord(&[before, "config".to_owned(), behind], &[]);
+        assert!(print_config(&flags, &[]).contains(lease), "{flags:?}");
+        let [before, after] = flags;
+        let output = run_tricord(&[before, "config".to_owned(), after], &[]);
         assert!(String::from_utf8_lossy(&output.stdout).contains(lease), "{output:?}");
     }
 }
@@ -133,38 +133,38 @@ fn a_setting_is_given_by_one_of_its_names() {
 fn passwords_in_urls_are_not_printed() {
     let flags =
         ["--alertmanager=http://a:9093,http://ops:hunter2@b:9093", "--external-url=https://ops:hunter2@c"];
-    let printed = config(&flags.map(str::to_owned), &[]);
+    let printed = print_config(&flags.map(str::to_owned), &[]);
     assert!(printed.contains("http://ops:xxxxx@b:9093") && !printed.contains("hunter2"), "{printed}");
 
     let variables = [("TRICORD_URL".to_owned(), "http://ops:hunter2@c".to_owned())];
-    let help = tricord(&["query", "--help"].map(str::to_owned), &variables);
+    let help = run_tricord(&["query", "--help"].map(str::to_owned), &variables);
     let help = String::from_utf8_lossy(&help.stdout);
     assert!(help.contains("TRICORD_URL") && !help.contains("hunter2"), "{help}");
 
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tricord.yaml");
     std::fs::write(&file, "alertmanager: http://ops:hunter2@b:9093").unwrap();
-    let output = tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
+    let output = run_tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
     assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");
 }
 
 #[test]
-fn every_released_flag_of_a_command_is_known() {
-    for line in COMMANDS {
+fn released_command_flags_are_accepted() {
+    for line in RELEASED_COMMANDS {
         let args: Vec<String> = line.split_whitespace().chain(["--help"]).map(str::to_owned).collect();
-        let output = tricord(&args, &[]);
+        let output = run_tricord(&args, &[]);
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }
 }
 
 /// Run with `UPDATE_DOCS=1` to regenerate the page.
 #[test]
-fn the_page_of_settings_is_current() {
+fn configuration_page_is_up_to_date() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
-    let page = config(&["--page".to_owned()], &[]);
+    let page = print_config(&["--page".to_owned()], &[]);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &page).expect("the page is written");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "{} is not current: run this test with UPDATE_DOCS=1", path.display());
+    assert!(written == page, "{} is out of date; run this test with UPDATE_DOCS=1", path.display());
 }

@@ -4,11 +4,11 @@
 use std::process::{Command, Output};
 
 use anyhow::Result;
-use tricord_testkit::Single;
+use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-fn tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
+fn run_tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let mut command = Command::new(BINARY);
     for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
         command.env_remove(variable);
@@ -21,7 +21,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn file_then_variables_then_flags() -> Result<()> {
+fn flags_override_variables_which_override_the_file() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
     std::fs::write(
@@ -44,7 +44,7 @@ fn file_then_variables_then_flags() -> Result<()> {
         "a:1,b:2",
         "--own-telemetry=false",
     ];
-    let output = tricord(&flags, &variables);
+    let output = run_tricord(&flags, &variables);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let printed = text(&output.stdout);
     for line in [
@@ -60,67 +60,67 @@ fn file_then_variables_then_flags() -> Result<()> {
     }
 
     // The output is a valid configuration file that round-trips.
-    let again = dir.path().join("again.yaml");
-    std::fs::write(&again, &printed)?;
-    let output = tricord(&["config", "--config", &again.to_string_lossy()], &[]);
+    let printed_file = dir.path().join("again.yaml");
+    std::fs::write(&printed_file, &printed)?;
+    let output = run_tricord(&["config", "--config", &printed_file.to_string_lossy()], &[]);
     assert_eq!(text(&output.stdout), printed);
     Ok(())
 }
 
 #[test]
-fn settings_may_stand_before_the_command() -> Result<()> {
+fn setting_flags_may_precede_the_subcommand() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
     std::fs::write(&file, "retention: 90d\nzone: from-file\nhttp_listen: 127.0.0.1:1\n")?;
-    let other = dir.path().join("other.yaml");
-    std::fs::write(&other, "zone: from-variable\n")?;
+    let other_file = dir.path().join("other.yaml");
+    std::fs::write(&other_file, "zone: from-variable\n")?;
     let file = file.to_string_lossy();
-    let variables = [("TRICORD_CONFIG", other.to_str().unwrap())];
-    let behind = tricord(&["config", "--config", &file, "--retention", "7d"], &variables);
-    assert!(behind.status.success() && text(&behind.stdout).contains("zone: from-file"), "{behind:?}");
+    let variables = [("TRICORD_CONFIG", other_file.to_str().unwrap())];
+    let after = run_tricord(&["config", "--config", &file, "--retention", "7d"], &variables);
+    assert!(after.status.success() && text(&after.stdout).contains("zone: from-file"), "{after:?}");
     let before =
-        tricord(&["--config", &file, "--retention", "9d", "config", "--retention", "7d"], &variables);
-    assert_eq!(text(&before.stdout), text(&behind.stdout), "{}", text(&before.stderr));
+        run_tricord(&["--config", &file, "--retention", "9d", "config", "--retention", "7d"], &variables);
+    assert_eq!(text(&before.stdout), text(&after.stdout), "{}", text(&before.stderr));
 
     // Client commands also read settings that precede the subcommand.
     let metadata = ["--metadata", "127.0.0.1:1", "cluster", "status"];
     for command in [&metadata[..], &["query", "up"]] {
         let args = [&["--config", &file][..], command].concat();
-        let error = text(&tricord(&args, &[]).stderr);
+        let error = text(&run_tricord(&args, &[]).stderr);
         assert!(error.contains("127.0.0.1:1"), "{args:?}: {error}");
     }
-    for (args, why) in [
-        (["--config", &file, "check", "/nowhere"], "`tricord check` takes no --config"),
-        (["--metadata", "127.0.0.1:1", "query", "up"], "`tricord query` takes no --metadata"),
+    for (args, expected_error) in [
+        (["--config", &file, "check", "/nowhere"], "`tricord check` does not accept --config"),
+        (["--metadata", "127.0.0.1:1", "query", "up"], "`tricord query` does not accept --metadata"),
     ] {
-        let output = tricord(&args, &[]);
+        let output = run_tricord(&args, &[]);
         assert_eq!(output.status.code(), Some(2));
-        assert!(text(&output.stderr).contains(why), "{args:?}: {}", text(&output.stderr));
+        assert!(text(&output.stderr).contains(expected_error), "{args:?}: {}", text(&output.stderr));
     }
     Ok(())
 }
 
 #[test]
-fn an_empty_section_changes_nothing() -> Result<()> {
+fn empty_section_keeps_defaults() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
     std::fs::write(
         &file,
         "retention_classes:\nmetadata:\ningester:\n  # max_body_bytes: 1\n  limits:\n    named:\nproxy: {}\n",
     )?;
-    let output = tricord(&["config", "--config", &file.to_string_lossy()], &[]);
-    assert_eq!(text(&output.stdout), text(&tricord(&["config"], &[]).stdout), "{}", text(&output.stderr));
+    let output = run_tricord(&["config", "--config", &file.to_string_lossy()], &[]);
+    assert_eq!(text(&output.stdout), text(&run_tricord(&["config"], &[]).stdout), "{}", text(&output.stderr));
     std::fs::write(&file, "ingestr:\n")?;
-    let output = tricord(&["config", "--config", &file.to_string_lossy()], &[]);
-    assert!(text(&output.stderr).contains("no setting \"ingestr\""), "{}", text(&output.stderr));
+    let output = run_tricord(&["config", "--config", &file.to_string_lossy()], &[]);
+    assert!(text(&output.stderr).contains("unknown setting \"ingestr\""), "{}", text(&output.stderr));
     std::fs::write(&file, "retention:\n")?;
-    let output = tricord(&["config", "--config", &file.to_string_lossy()], &[]);
-    assert!(text(&output.stderr).contains("retention: it has no value"), "{}", text(&output.stderr));
+    let output = run_tricord(&["config", "--config", &file.to_string_lossy()], &[]);
+    assert!(text(&output.stderr).contains("retention: missing value"), "{}", text(&output.stderr));
     Ok(())
 }
 
 #[test]
-fn mistakes_in_settings_are_named() -> Result<()> {
+fn invalid_settings_are_named_in_errors() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
     std::fs::write(&file, "retntion: 90d\n")?;
@@ -131,13 +131,13 @@ fn mistakes_in_settings_are_named() -> Result<()> {
         (&["config", "--shards", "many"], "shards"),
         (&["--no-such-flag"], "--no-such-flag"),
         (&["config", "--log", "a=b=c"], "log filter"),
-        (&["config", "--querier-fsync", "maybe"], "\"maybe\" is none of always, interval"),
+        (&["config", "--querier-fsync", "maybe"], "\"maybe\" is not one of always, interval"),
         (&["config", "--memory-limit", "0"], "memory_limit"),
         (&["config", "--http-listen", "7300"], "http_listen"),
         (&["config", "--retention", "soon"], "retention"),
         (&["config", "--retention-classes", "{short: soon}"], "retention class \"short\""),
         (&["config", "--retention-classes", "{default: 3d}"], "retention class \"default\""),
-        (&["config", "--ingester-limits-named-retention-class", "x"], "retention_classes lacks"),
+        (&["config", "--ingester-limits-named-retention-class", "x"], "not defined in retention_classes"),
         (
             &["config", "--retention-logs", "[{selector: '{a=', period: 3d}]"],
             "retention_logs, {a=: parse error",
@@ -150,16 +150,16 @@ fn mistakes_in_settings_are_named() -> Result<()> {
         (&["config", "--shards", "0"], "shards"),
         (&["config", "--proxy-query-timeout", "fast"], "query_timeout"),
         (&["config", "--replicas", "2", "--min-insync", "3"], "min_insync"),
-        (&["all", "--metadata", "127.0.0.1:1"], "leave --metadata out"),
+        (&["all", "--metadata", "127.0.0.1:1"], "omit --metadata"),
         (&["local-cluster", "--data-nodes", "2", "--min-insync", "3"], "2 data nodes"),
     ];
     for (args, expected) in cases {
-        let output = tricord(args, &[]);
+        let output = run_tricord(args, &[]);
         assert!(!output.status.success(), "{args:?} succeeded");
         assert!(text(&output.stderr).contains(expected), "{args:?}: {}", text(&output.stderr));
     }
     let output =
-        tricord(&["config"], &[("TRICORD_RETNTION", "90d"), ("TRICORD_PROXY_SERVICE_HOST", "10.0.0.1")]);
+        run_tricord(&["config"], &[("TRICORD_RETNTION", "90d"), ("TRICORD_PROXY_SERVICE_HOST", "10.0.0.1")]);
     let error = text(&output.stderr);
     assert!(output.status.success() && error.contains("TRICORD_RETNTION"), "{error}");
     assert!(!error.contains("SERVICE_HOST"), "{error}");
@@ -167,48 +167,48 @@ fn mistakes_in_settings_are_named() -> Result<()> {
 }
 
 #[test]
-fn help_teaches() {
-    let help = text(&tricord(&["--help"], &[]).stdout);
-    for part in
+fn help_describes_commands_and_settings() {
+    let help = text(&run_tricord(&["--help"], &[]).stdout);
+    for expected in
         ["traces and logs", "tricord local-cluster", "--http-listen", "TRICORD_RETENTION", "curl", "Examples"]
     {
-        assert!(help.contains(part), "no {part} in\n{help}");
+        assert!(help.contains(expected), "no {expected} in\n{help}");
     }
     // A metadata member serves neither API, so the help must name the roles that use these ports.
-    let metadata = text(&tricord(&["metadata", "--help"], &[]).stdout);
+    let metadata = text(&run_tricord(&["metadata", "--help"], &[]).stdout);
     let metadata = metadata.split_whitespace().collect::<Vec<_>>().join(" ");
-    for part in ["APIs of proxies", "OTLP over gRPC, to ingesters"] {
-        assert!(metadata.contains(part), "no {part} in\n{metadata}");
+    for expected in ["APIs on proxies", "OTLP over gRPC on ingesters"] {
+        assert!(metadata.contains(expected), "no {expected} in\n{metadata}");
     }
-    let ingester = text(&tricord(&["ingester", "--help"], &[]).stdout);
-    for part in
+    let ingester = text(&run_tricord(&["ingester", "--help"], &[]).stdout);
+    for expected in
         ["--ingester-max-body-bytes", "once decompressed", "--ingester-limits-named-rate", "per second"]
     {
-        assert!(ingester.contains(part), "no {part} in\n{ingester}");
+        assert!(ingester.contains(expected), "no {expected} in\n{ingester}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_start_says_what_is_taken() -> Result<()> {
-    let running = Single::start(BINARY).await?;
+async fn second_process_reports_data_dir_or_port_in_use() -> Result<()> {
+    let running = SingleProcess::start(BINARY).await?;
     let data_dir = format!("--data-dir={}", running.data_dir().display());
-    let output = tricord(&[&data_dir], &[]);
+    let output = run_tricord(&[&data_dir], &[]);
     assert!(!output.status.success());
     let error = text(&output.stderr);
     assert!(error.contains("in use by process") && error.contains("--data-dir"), "{error}");
 
-    let elsewhere = format!("--data-dir={}", running.dir().join("other").display());
+    let other_data_dir = format!("--data-dir={}", running.dir().join("other").display());
     let http = format!("--http-listen={}", running.http());
-    let output = tricord(&[&elsewhere, &http], &[]);
+    let output = run_tricord(&[&other_data_dir, &http], &[]);
     assert!(!output.status.success());
     let error = text(&output.stderr);
-    assert!(error.contains("port is taken") && error.contains("--http-listen"), "{error}");
+    assert!(error.contains("port is in use") && error.contains("--http-listen"), "{error}");
     Ok(())
 }
 
 /// Uses a small, completely full tmpfs in a private mount namespace.
 #[test]
-fn a_start_on_a_full_disk_says_so() -> Result<()> {
+fn startup_reports_full_disk() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let script = r#"
         mount -t tmpfs -o size=128k tmpfs "$1" && head -c 200000 /dev/zero > "$1/fill"

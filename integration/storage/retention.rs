@@ -8,78 +8,83 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
-use tricord_testkit::{Client, RemoteSeries, Single, eventually};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::faults::oracle::now_ms;
-use crate::metrics::prometheus_api::metric;
+use crate::metrics::prometheus_api::sum_metric;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const DAY_MS: i64 = 86_400_000;
 
 /// Writes a configuration file with the given retention classes and the class of the tenant `archive`.
-fn settings(file: &Path, classes: &str, archive: &str) -> Result<()> {
+fn write_settings(file: &Path, classes: &str, archive_class: &str) -> Result<()> {
     let text = format!(
         "retention: 30d\nretention_classes: {classes}\ningester:\n  limits:\n    named:\n      retention_class: short\n    \
-         tenants:\n      archive:\n        retention_class: {archive}\n"
+         tenants:\n      archive:\n        retention_class: {archive_class}\n"
     );
     Ok(std::fs::write(file, text)?)
 }
 
-async fn write(client: &Client, days_ago: &[i64]) -> Result<()> {
+async fn write_samples(client: &TestClient, days_ago: &[i64]) -> Result<()> {
     let series = RemoteSeries::new("kept", &[]);
-    let at =
-        |series: RemoteSeries, days: &i64| series.at(now_ms() - days * DAY_MS - 40 * 60_000, *days as f64);
-    client.remote_write(&[days_ago.iter().fold(series, at)]).await
+    let add_sample = |series: RemoteSeries, days: &i64| {
+        series.with_sample(now_ms() - days * DAY_MS - 40 * 60_000, *days as f64)
+    };
+    client.remote_write(&[days_ago.iter().fold(series, add_sample)]).await
 }
 
 /// Returns the number of samples that the client's tenant can query.
-async fn seen(client: &Client) -> Result<f64> {
+async fn count_samples(client: &TestClient) -> Result<f64> {
     let found = client.query("count_over_time(kept[500d])", None).await?;
     Ok(found.first().map_or(0.0, |(_, count)| count.parse().unwrap_or(f64::NAN)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
+async fn retention_class_determines_tenant_retention() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
-    settings(&file, "{short: 3d, long: 400d}", "long")?;
+    write_settings(&file, "{short: 3d, long: 400d}", "long")?;
     let flag = format!("--config={}", file.display());
-    let mut tricord = Single::builder(BINARY).flags([flag]).start().await?;
+    let mut tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let default = tricord.client();
-    let [archive, app] = ["archive", "app"].map(|tenant| tricord.client().tenant(tenant));
-    write(&archive, &[100, 10, 0]).await?;
-    write(&default, &[10, 0]).await?;
-    write(&app, &[1, 0]).await?;
-    let refused = write(&app, &[5]).await.expect_err("it is past").to_string();
-    ensure!(refused.contains("where retention ends"), "{refused}");
+    let [archive, app] = ["archive", "app"].map(|tenant| tricord.client().with_tenant(tenant));
+    write_samples(&archive, &[100, 10, 0]).await?;
+    write_samples(&default, &[10, 0]).await?;
+    write_samples(&app, &[1, 0]).await?;
+    let error = write_samples(&app, &[5])
+        .await
+        .expect_err("the sample is older than the retention period")
+        .to_string();
+    ensure!(error.contains("outside the retention period"), "{error}");
     default.post("/api/v1/admin/flush", &[], "").await?.success()?;
     let check = |expected: [f64; 3]| {
         let clients = [archive.clone(), default.clone(), app.clone()];
         async move {
             let [archive, default, app] = &clients;
-            let found = [seen(archive).await?, seen(default).await?, seen(app).await?];
-            ensure!(found == expected, "{found:?}, not {expected:?}");
+            let found =
+                [count_samples(archive).await?, count_samples(default).await?, count_samples(app).await?];
+            ensure!(found == expected, "sample counts are {found:?}, expected {expected:?}");
             Ok(())
         }
     };
     check([3.0, 2.0, 2.0]).await?;
-    for (class, windows) in [("long", 3.0), ("default", 2.0), ("short", 2.0)] {
+    for (class, expected) in [("long", 3.0), ("default", 2.0), ("short", 2.0)] {
         let name = format!("tricord_querier_class_samples{{class=\"{class}\"}}");
-        ensure!(class_metric(&default, &name).await? == windows, "{name}");
+        ensure!(class_metric(&default, &name).await? == expected, "{name}");
     }
 
     // Moving a tenant to a shorter class hides its older data, but does not delete it.
-    settings(&file, "{short: 3d, long: 400d}", "short")?;
+    write_settings(&file, "{short: 3d, long: 400d}", "short")?;
     tricord.terminate().await?;
     tricord.restart().await?;
     check([1.0, 2.0, 2.0]).await?;
-    settings(&file, "{short: 3d, long: 400d}", "long")?;
+    write_settings(&file, "{short: 3d, long: 400d}", "long")?;
     tricord.kill().await?;
     tricord.restart().await?;
     check([3.0, 2.0, 2.0]).await?;
 
     // Expired windows are dropped only in their own class.
-    settings(&file, "{short: 5m, long: 400d}", "long")?;
+    write_settings(&file, "{short: 5m, long: 400d}", "long")?;
     tricord.terminate().await?;
     tricord.restart().await?;
     let name = "tricord_querier_class_dropped_windows_total{class=\"short\"}";
@@ -89,27 +94,27 @@ async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
     })
     .await?;
     check([3.0, 2.0, 0.0]).await?;
-    ensure!(metric(&default, "tricord_querier_class_samples").await? == 5.0);
+    ensure!(sum_metric(&default, "tricord_querier_class_samples").await? == 5.0);
 
     // The node does not start if the settings omit a class that still has data.
     tricord.terminate().await?;
-    settings(&file, "{short: 5m}", "short")?;
+    write_settings(&file, "{short: 5m}", "short")?;
     let error = format!("{:#}", tricord.restart().await.expect_err("a class is missing"));
     ensure!(error.contains("retention class \"long\" has data on this node"), "{error}");
-    settings(&file, "{short: 3d, long: 400d, new: 1d}", "new")?;
+    write_settings(&file, "{short: 3d, long: 400d, new: 1d}", "new")?;
     tricord.restart().await?;
     check([1.0, 2.0, 0.0]).await
 }
 
 /// Returns the value of a series in `/metrics`, given its name with labels, or 0 if it is absent.
-async fn class_metric(client: &Client, name: &str) -> Result<f64> {
+async fn class_metric(client: &TestClient, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     Ok(line.map_or(0.0, |value| value.trim().parse().unwrap_or(f64::NAN)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_records_go_as_soon_as_a_rule_says() -> Result<()> {
+async fn log_retention_rules_hide_and_delete_expired_records() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tricord.yaml");
     let rules = "retention_logs:\n- selector: '{app=~\".+\"} | detected_level=\"debug\"'\n  period: 3d\n\
@@ -120,7 +125,7 @@ async fn log_records_go_as_soon_as_a_rule_says() -> Result<()> {
         "--proxy-enable-admin-api=true".to_owned(),
         "--own-telemetry=false".to_owned(),
     ];
-    let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     for (app, level, days) in [
         ("shop", "debug", &[1, 4, 9][..]),
@@ -137,35 +142,38 @@ async fn log_records_go_as_soon_as_a_rule_says() -> Result<()> {
         client.post("/loki/api/v1/push", &[("content-type", "application/json")], body).await?.success()?;
     }
     ensure!(
-        lines(&client).await? == "access debug 5, access info 1 4 9, shop debug 1 4 9, shop info 1 4 9 20"
+        log_ages(&client).await? == "access debug 5, access info 1 4 9, shop debug 1 4 9, shop info 1 4 9 20"
     );
 
     // Expired records are hidden before and after a flush, and after they are removed from disk.
     std::fs::write(&file, format!("retention: 30d\n{rules}"))?;
     tricord.terminate().await?;
     tricord.restart().await?;
-    let left = "access info 1 4, shop debug 1, shop info 1 4 9 20";
-    ensure!(lines(&client).await? == left, "{}", lines(&client).await?);
+    let remaining = "access info 1 4, shop debug 1, shop info 1 4 9 20";
+    ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     client.post("/api/v1/admin/flush", &[], "").await?.success()?;
-    ensure!(lines(&client).await? == left, "{}", lines(&client).await?);
+    ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
-    ensure!(lines(&client).await? == left, "{}", lines(&client).await?);
-    ensure!(metric(&client, "tricord_querier_class_log_records").await? == 7.0, "they are off the disk");
+    ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
+    ensure!(
+        sum_metric(&client, "tricord_querier_class_log_records").await? == 7.0,
+        "expired records are still on disk"
+    );
 
     std::fs::write(&file, "retention: 30d\n")?;
     tricord.kill().await?;
     tricord.restart().await?;
-    ensure!(lines(&client).await? == left, "{}", lines(&client).await?);
+    ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     Ok(())
 }
 
 /// Lists the ages in days of the visible log lines, grouped by app and level.
-async fn lines(client: &Client) -> Result<String> {
+async fn log_ages(client: &TestClient) -> Result<String> {
     let start = ((now_ms() - 29 * DAY_MS) / 1_000).to_string();
     let query = [("query", "{app=~\".+\"}"), ("start", &start), ("limit", "100")];
-    let answer = client.get("/loki/api/v1/query_range", &query).await?.success()?.json()?;
+    let response = client.get("/loki/api/v1/query_range", &query).await?.success()?.json()?;
     let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
-    for stream in answer["data"]["result"].as_array().into_iter().flatten() {
+    for stream in response["data"]["result"].as_array().into_iter().flatten() {
         let [app, level] =
             ["app", "detected_level"].map(|name| stream["stream"][name].as_str().unwrap_or("?"));
         let days = stream["values"].as_array().into_iter().flatten().filter_map(|value| value[1].as_str());
@@ -174,8 +182,8 @@ async fn lines(client: &Client) -> Result<String> {
             .or_default()
             .extend(days.filter_map(|days| days.parse::<u32>().ok()));
     }
-    let text = |(of, days): (String, BTreeSet<u32>)| {
-        days.into_iter().fold(of, |text, days| format!("{text} {days}"))
+    let text = |(key, days): (String, BTreeSet<u32>)| {
+        days.into_iter().fold(key, |text, days| format!("{text} {days}"))
     };
     Ok(found.into_iter().map(text).collect::<Vec<_>>().join(", "))
 }

@@ -4,67 +4,75 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, RemoteSeries, Single, eventually};
+use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::faults::oracle::now_ms;
-use crate::server::memory::metric;
+use crate::server::memory::metric_value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_MS: i64 = 30 * 60_000;
-const SERIES: i64 = 500;
+const SERIES_COUNT: i64 = 500;
 
 /// Returns a value that does not compress, so each sample takes eight bytes.
-fn value(series: i64, sample: i64) -> f64 {
+fn sample_value(series: i64, sample: i64) -> f64 {
     (series as f64 + sample as f64 * 0.7).sin()
 }
 
 /// Writes one sample per millisecond to each series. The series belong to one target, so they are all in one
 /// shard.
-async fn write(client: &Client, start_ms: i64, samples: Range<i64>) -> Result<()> {
-    let one = |n: i64| {
+async fn write_samples(client: &TestClient, start_ms: i64, samples: Range<i64>) -> Result<()> {
+    let build_series = |n: i64| {
         let series = RemoteSeries::new("noise", &[("job", "a"), ("instance", "b"), ("n", &n.to_string())]);
-        samples.clone().fold(series, |series, sample| series.at(start_ms + sample, value(n, sample)))
+        samples
+            .clone()
+            .fold(series, |series, sample| series.with_sample(start_ms + sample, sample_value(n, sample)))
     };
-    client.remote_write(&(0..SERIES).map(one).collect::<Vec<_>>()).await
+    client.remote_write(&(0..SERIES_COUNT).map(build_series).collect::<Vec<_>>()).await
 }
 
-async fn check(client: &Client, start_ms: i64, samples: i64) -> Result<()> {
+async fn check_samples(client: &TestClient, start_ms: i64, sample_count: i64) -> Result<()> {
     let time = (start_ms / 1000 + 1).to_string();
     let data = client.api("/api/v1/query", &[("query", "noise[1m]"), ("time", &time)]).await?;
-    let all = data["result"].as_array().context("no matrix")?;
-    ensure!(all.len() == SERIES as usize, "{} series", all.len());
-    for series in all {
+    let result = data["result"].as_array().context("no matrix")?;
+    ensure!(result.len() == SERIES_COUNT as usize, "{} series", result.len());
+    for series in result {
         let n = series["metric"]["n"].as_str().context("no label")?.parse()?;
         let pairs = series["values"].as_array().context("no values")?;
         let found = pairs.iter().map(|pair| pair[1].as_str()?.parse::<f64>().ok());
-        ensure!(found.eq((0..samples).map(|sample| Some(value(n, sample)))), "{series}");
+        ensure!(found.eq((0..sample_count).map(|sample| Some(sample_value(n, sample)))), "{series}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn samples_leave_memory_before_their_window_ends_and_none_is_lost() -> Result<()> {
-    let mut tricord = Single::builder(BINARY).flags(["--own-telemetry=false"]).start().await?;
+async fn spilled_samples_are_queryable_and_survive_crash() -> Result<()> {
+    let mut tricord = SingleProcess::builder(BINARY).flags(["--own-telemetry=false"]).start().await?;
     let (client, start_ms) = (tricord.client(), now_ms() / WINDOW_MS * WINDOW_MS);
-    let are_spilled = async |client: &Client| {
-        let in_files = metric(client, "tricord_querier_scratch_bytes").await?;
-        let in_memory = metric(client, "tricord_querier_memory_bytes").await?;
-        ensure!(in_files > 1e6 && in_memory < in_files / 4.0, "{in_files} in files, {in_memory} in memory");
+    let check_spilled = async |client: &TestClient| {
+        let in_files = metric_value(client, "tricord_querier_scratch_bytes").await?;
+        let in_memory = metric_value(client, "tricord_querier_memory_bytes").await?;
+        ensure!(
+            in_files > 1e6 && in_memory < in_files / 4.0,
+            "{in_files} bytes in scratch files, {in_memory} in memory"
+        );
         Ok(())
     };
-    write(&client, start_ms, 0..300).await?;
-    eventually(LIMIT, || are_spilled(&client)).await?;
-    write(&client, start_ms, 300..310).await?;
-    check(&client, start_ms, 310).await?;
+    write_samples(&client, start_ms, 0..300).await?;
+    eventually(TIMEOUT, || check_spilled(&client)).await?;
+    write_samples(&client, start_ms, 300..310).await?;
+    check_samples(&client, start_ms, 310).await?;
 
     tricord.kill().await?;
     tricord.restart().await?;
     let client = tricord.client();
-    check(&client, start_ms, 310).await?;
-    are_spilled(&client).await?;
+    check_samples(&client, start_ms, 310).await?;
+    check_spilled(&client).await?;
 
     client.post_form("/api/v1/admin/flush", &[]).await?.success()?;
-    ensure!(metric(&client, "tricord_querier_scratch_bytes").await? == 0.0, "a scratch file is left");
-    check(&client, start_ms, 310).await
+    ensure!(
+        metric_value(&client, "tricord_querier_scratch_bytes").await? == 0.0,
+        "a scratch file remains after the flush"
+    );
+    check_samples(&client, start_ms, 310).await
 }

@@ -7,29 +7,29 @@ use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use tricord_testkit::{Client, Single};
+use tricord_testkit::{SingleProcess, TestClient};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-pub(crate) const ID: &str = "5b8efff798038103d269b633813fc60c";
+pub(crate) const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 /// The attribute key that the OpenTelemetry Collector derives from a pod label.
-const LABEL: &str = "k8s.pod.label.app.kubernetes.io/name";
+const POD_LABEL_KEY: &str = "k8s.pod.label.app.kubernetes.io/name";
 
 pub(crate) fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64
 }
 
-fn text(key: &str, value: &str) -> Value {
+fn string_attribute(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
 /// Writes a trace with a root span and an orphan span, whose parent is missing.
-pub(crate) async fn write(client: &Client, at_ns: u64) -> Result<()> {
-    let span = |id: &str, parent: &str, name: &str, more: Value| {
+pub(crate) async fn write_test_trace(client: &TestClient, start_ns: u64) -> Result<()> {
+    let span = |id: &str, parent: &str, name: &str, extra: Value| {
         let mut span = json!({
-            "traceId": ID, "spanId": id, "parentSpanId": parent, "name": name,
-            "startTimeUnixNano": at_ns.to_string(), "endTimeUnixNano": (at_ns + 2_000_000).to_string(),
+            "traceId": TRACE_ID, "spanId": id, "parentSpanId": parent, "name": name,
+            "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 2_000_000).to_string(),
         });
-        for (key, value) in more.as_object().into_iter().flatten() {
+        for (key, value) in extra.as_object().into_iter().flatten() {
             span[key] = value.clone();
         }
         span
@@ -42,17 +42,21 @@ pub(crate) async fn write(client: &Client, at_ns: u64) -> Result<()> {
             { "key": "retried", "value": { "boolValue": true } },
             { "key": "ratio", "value": { "doubleValue": 2.0 } },
             { "key": "list", "value": list },
-            text("url", "/Checkout/Pay"),
+            string_attribute("url", "/Checkout/Pay"),
         ],
         "links": [{ "traceId": "00".repeat(8) + "00ab54a98ceb1f0a", "spanId": "dddddddddddddddd" }],
-        "events": [{ "timeUnixNano": (at_ns + 1_500_000).to_string(), "name": "late" }],
+        "events": [{ "timeUnixNano": (start_ns + 1_500_000).to_string(), "name": "late" }],
     });
     let failed = json!({ "status": { "code": 2 } });
     let spans = [
         span("eee19b7ec3c1b174", "", "GET /", root),
         span("eee19b7ec3c1b173", "aaaaaaaaaaaaaaaa", "SELECT", failed),
     ];
-    let attributes = [text("service.name", "shop/cart"), text(LABEL, "shop"), text("c++", "17")];
+    let attributes = [
+        string_attribute("service.name", "shop/cart"),
+        string_attribute(POD_LABEL_KEY, "shop"),
+        string_attribute("c++", "17"),
+    ];
     let resource = json!({ "attributes": attributes });
     let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] });
     client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_string()).await?.success()?;
@@ -60,23 +64,24 @@ pub(crate) async fn write(client: &Client, at_ns: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jaeger() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn jaeger_api_finds_traces_by_id_and_tags() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let at_ns = now_ns();
-    write(&client, at_ns).await?;
+    let start_ns = now_ns();
+    write_test_trace(&client, start_ns).await?;
 
     // Grafana sends the time range of a trace lookup in milliseconds. The range is only a hint and never
     // hides the trace.
-    let (start, end) = ((at_ns / 1_000_000 - 60_000).to_string(), (at_ns / 1_000_000 + 60_000).to_string());
-    let path = format!("/jaeger/api/traces/{ID}");
+    let (start, end) =
+        ((start_ns / 1_000_000 - 60_000).to_string(), (start_ns / 1_000_000 + 60_000).to_string());
+    let path = format!("/jaeger/api/traces/{TRACE_ID}");
     for range in [[("start", start.as_str()), ("end", end.as_str())], [("start", "1"), ("end", "2")]] {
         let trace = client.get(&path, &range).await?.success()?.json()?;
         ensure!(trace["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{trace}");
     }
 
     // Tag values are strings, regardless of the attribute's type.
-    for (tags, found) in [
+    for (tags, expected_count) in [
         (json!({ "http.status_code": "503" }), 1),
         (json!({ "http.status_code": 503, "retried": "true", "ratio": "2.0" }), 1),
         (json!({ "http.status_code": "50" }), 0),
@@ -91,28 +96,31 @@ async fn jaeger() -> Result<()> {
         let tags = tags.to_string();
         let search = [("service", "shop/cart"), ("tags", tags.as_str())];
         let traces = client.get("/jaeger/api/traces", &search).await?.success()?.json()?;
-        ensure!(traces["data"].as_array().map(Vec::len) == Some(found), "{tags}: {traces}");
+        ensure!(traces["data"].as_array().map(Vec::len) == Some(expected_count), "{tags}: {traces}");
         let search = [("query.serviceName", "shop/cart"), ("query.attributes", tags.as_str())];
         let summaries = client.get("/jaeger/api/v3/trace-summaries", &search).await?.success()?.json()?;
-        ensure!(summaries["summaries"].as_array().map(Vec::len) == Some(found), "{tags}: {summaries}");
+        ensure!(
+            summaries["summaries"].as_array().map(Vec::len) == Some(expected_count),
+            "{tags}: {summaries}"
+        );
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn analysis() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn analysis_reports_lost_spans_and_critical_path() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    write(&client, now_ns()).await?;
-    let path = format!("/api/v1/traces/{ID}/analysis");
+    write_test_trace(&client, now_ns()).await?;
+    let path = format!("/api/v1/traces/{TRACE_ID}/analysis");
     let found = client.get(&path, &[]).await?.success()?.json()?["data"].take();
     let (lost, links) = (&found["lost_spans"][0], &found["links"][0]);
     ensure!(lost["span_id"] == "aaaaaaaaaaaaaaaa" && lost["duration_ns"] == 2_000_000, "{found}");
     ensure!(lost["assumed_parent_id"] == "eee19b7ec3c1b174", "{found}");
     ensure!(links["linked_span_id"] == "dddddddddddddddd" && links["name"] == "GET /", "{found}");
     let steps = found["critical_path"]["steps"].as_array().into_iter().flatten();
-    let own: Vec<&Value> = steps.map(|step| &step["self_ns"]).collect();
-    ensure!(own == [&json!(0), &json!(0), &json!(2_000_000)], "{found}");
+    let self_times: Vec<&Value> = steps.map(|step| &step["self_ns"]).collect();
+    ensure!(self_times == [&json!(0), &json!(0), &json!(2_000_000)], "{found}");
     ensure!(found["error_chain"][0]["name"] == "SELECT", "{found}");
     let absent = client.get("/api/v1/traces/1/analysis", &[]).await?;
     ensure!(absent.status == 404 && absent.json()?["errorType"] == "not_found", "{}", absent.text());
@@ -120,7 +128,7 @@ async fn analysis() -> Result<()> {
 }
 
 /// Runs `tricord query`, which must succeed, and returns its output.
-async fn printed(tricord: &Single, arguments: &[&str]) -> Result<String> {
+async fn run_query_command(tricord: &SingleProcess, arguments: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(BINARY);
     let output = command.args(["query", "--url", tricord.http()]).args(arguments).output().await?;
     ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -128,22 +136,24 @@ async fn printed(tricord: &Single, arguments: &[&str]) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_the_command_line() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
-    write(&tricord.client(), now_ns()).await?;
-    let found = printed(&tricord, &["{ status = error }"]).await?;
+async fn query_command_prints_traceql_results() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    write_test_trace(&tricord.client(), now_ns()).await?;
+    let found = run_query_command(&tricord, &["{ status = error }"]).await?;
     let lines: Vec<&str> = found.lines().collect();
     ensure!(lines.len() == 2, "{found}");
-    ensure!(lines[0].ends_with(&format!("  {ID}  2ms  shop/cart: GET /  2 spans, 1 error")), "{found}");
+    ensure!(lines[0].ends_with(&format!("  {TRACE_ID}  2ms  shop/cart: GET /  2 spans, 1 error")), "{found}");
     ensure!(lines[1] == "      2ms  shop/cart: SELECT  status=error", "{found}");
-    let found = printed(&tricord, &["{} | count_over_time() by(name)"]).await?;
+    let found = run_query_command(&tricord, &["{} | count_over_time() by(name)"]).await?;
     ensure!(found.contains("{name=\"SELECT\"}  1"), "{found}");
     // This query is valid in several languages, so it needs `--language` to be parsed as TraceQL.
-    let found = printed(&tricord, &["{name=\"SELECT\"}"]).await?;
-    ensure!(found == "nothing\n", "{found}");
-    let found = printed(&tricord, &["--language", "traceql", "--json", "{name=\"SELECT\"}"]).await?;
-    ensure!(serde_json::from_str::<Value>(&found)?["traces"][0]["traceID"] == ID, "{found}");
-    let found = printed(&tricord, &["--explain", "{ name = \"GET /\" } !>> { status = error }"]).await?;
+    let found = run_query_command(&tricord, &["{name=\"SELECT\"}"]).await?;
+    ensure!(found == "no results\n", "{found}");
+    let found =
+        run_query_command(&tricord, &["--language", "traceql", "--json", "{name=\"SELECT\"}"]).await?;
+    ensure!(serde_json::from_str::<Value>(&found)?["traces"][0]["traceID"] == TRACE_ID, "{found}");
+    let found =
+        run_query_command(&tricord, &["--explain", "{ name = \"GET /\" } !>> { status = error }"]).await?;
     for expected in ["each span alone is asked for { status = error }", "needed for !>>", "2 spans read"] {
         ensure!(found.contains(expected), "{expected:?} is not in {found}");
     }
@@ -151,14 +161,14 @@ async fn at_the_command_line() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn version_3_of_jaeger() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn jaeger_v3_api_serves_the_ui() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let at_ns = now_ns();
-    write(&client, at_ns).await?;
+    let start_ns = now_ns();
+    write_test_trace(&client, start_ns).await?;
     let get = async |path: &str, parameters: &[(&str, &str)]| -> Result<Value> {
-        let answer = client.get(&format!("/jaeger/api/v3/{path}"), parameters).await?;
-        answer.success().with_context(|| path.to_owned())?.json()
+        let response = client.get(&format!("/jaeger/api/v3/{path}"), parameters).await?;
+        response.success().with_context(|| path.to_owned())?.json()
     };
     ensure!(get("services", &[]).await? == json!({ "services": ["shop/cart"] }), "services");
     let operations = get("operations", &[("service", "shop/cart")]).await?;
@@ -174,24 +184,27 @@ async fn version_3_of_jaeger() -> Result<()> {
     ];
     let summaries = get("trace-summaries", &range).await?;
     let expected = json!({
-        "traceId": ID, "rootServiceName": "shop/cart", "rootOperationName": "GET /",
-        "minStartTimeUnixNano": at_ns.to_string(), "maxEndTimeUnixNano": (at_ns + 2_000_000).to_string(),
+        "traceId": TRACE_ID, "rootServiceName": "shop/cart", "rootOperationName": "GET /",
+        "minStartTimeUnixNano": start_ns.to_string(), "maxEndTimeUnixNano": (start_ns + 2_000_000).to_string(),
         "spanCount": 2, "errorSpanCount": 1, "orphanSpanCount": 1,
         "services": [{ "name": "shop/cart", "spanCount": 2, "errorSpanCount": 1 }],
     });
     ensure!(summaries == json!({ "summaries": [expected] }), "{summaries}");
     let event = r#"{"field":{"name":"name","level":"event"}}"#;
-    for (name, found) in [("late", 1), ("early", 0)] {
-        let compared = format!(r#"{{"op":"eq","args":[{event},{{"scalar":{{"value":"{name}"}}}}]}}"#);
+    for (name, expected_count) in [("late", 1), ("early", 0)] {
+        let comparison = format!(r#"{{"op":"eq","args":[{event},{{"scalar":{{"value":"{name}"}}}}]}}"#);
         let filter =
-            format!(r#"{{"op":"some","args":[{{"nested":{{"level":"event"}}}},{{"call":{compared}}}]}}"#);
+            format!(r#"{{"op":"some","args":[{{"nested":{{"level":"event"}}}},{{"call":{comparison}}}]}}"#);
         let summaries = get("trace-summaries", &[("query.filter", &filter)]).await?;
-        ensure!(summaries["summaries"].as_array().map(Vec::len) == Some(found), "{filter}: {summaries}");
+        ensure!(
+            summaries["summaries"].as_array().map(Vec::len) == Some(expected_count),
+            "{filter}: {summaries}"
+        );
     }
-    for path in [format!("traces/{ID}"), "traces".to_owned()] {
+    for path in [format!("traces/{TRACE_ID}"), "traces".to_owned()] {
         let trace = get(&path, &[]).await?;
         let span = &trace["result"]["resourceSpans"][0]["scopeSpans"][0]["spans"][0];
-        ensure!(span["traceId"] == ID, "{path}: {trace}");
+        ensure!(span["traceId"] == TRACE_ID, "{path}: {trace}");
     }
     let absent = client.get("/jaeger/api/v3/traces/1", &[]).await?;
     ensure!(absent.status == 404 && absent.json()?["error"]["httpCode"] == 404, "{}", absent.text());
@@ -199,16 +212,17 @@ async fn version_3_of_jaeger() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tempo() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn tempo_api_searches_by_traceql_and_tags() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    write(&client, now_ns()).await?;
-    let whole = client.get(&format!("/tempo/api/v2/traces/{ID}"), &[("start", "1"), ("end", "2")]).await?;
-    ensure!(whole.success()?.json()?["trace"]["resourceSpans"].is_array(), "a range hides a trace");
+    write_test_trace(&client, now_ns()).await?;
+    let response =
+        client.get(&format!("/tempo/api/v2/traces/{TRACE_ID}"), &[("start", "1"), ("end", "2")]).await?;
+    ensure!(response.success()?.json()?["trace"]["resourceSpans"].is_array(), "the time range hid the trace");
 
-    let escaped = LABEL.replace('/', "%2F");
+    let escaped = POD_LABEL_KEY.replace('/', "%2F");
     for tag in [
-        format!("resource.{LABEL}"),
+        format!("resource.{POD_LABEL_KEY}"),
         format!("resource.{escaped}"),
         "resource.c++".to_owned(),
         "resource.c%2B%2B".to_owned(),
@@ -217,8 +231,8 @@ async fn tempo() -> Result<()> {
         let values = client.get(&path, &[]).await?.success().with_context(|| path.clone())?.json()?;
         ensure!(values["tagValues"].as_array().map(Vec::len) == Some(1), "{path}: {values}");
     }
-    for (name, query, found) in [
-        ("q", format!("{{ resource.{LABEL}=\"shop\" }}"), 1),
+    for (name, query, expected_count) in [
+        ("q", format!("{{ resource.{POD_LABEL_KEY}=\"shop\" }}"), 1),
         ("q", "{ .c++ = \"17\" }".to_owned(), 1),
         ("q", "{ link:traceID = \"00ab54a98ceb1f0a\" && link:spanID = \"dddddddddddddddd\" }".to_owned(), 1),
         ("q", "{ link:spanID = \"eeeeeeeeeeeeeeee\" }".to_owned(), 0),
@@ -232,24 +246,24 @@ async fn tempo() -> Result<()> {
         ("tags", "http.status_code=50".to_owned(), 0),
     ] {
         let traces = client.get("/tempo/api/search", &[(name, query.as_str())]).await?.success()?.json()?;
-        ensure!(traces["traces"].as_array().map(Vec::len) == Some(found), "{query}: {traces}");
+        ensure!(traces["traces"].as_array().map(Vec::len) == Some(expected_count), "{query}: {traces}");
     }
     let query = "{ event:name = \"late\" } | select(event:timeSinceStart, link:spanID)";
     let traces = client.get("/tempo/api/search", &[("q", query)]).await?.success()?.json()?;
-    let shown = traces["traces"][0]["spanSet"]["spans"][0]["attributes"].to_string();
-    ensure!(shown.contains("1.5ms") && shown.contains("dddddddddddddddd"), "{shown}");
+    let attributes = traces["traces"][0]["spanSet"]["spans"][0]["attributes"].to_string();
+    ensure!(attributes.contains("1.5ms") && attributes.contains("dddddddddddddddd"), "{attributes}");
     Ok(())
 }
 
 /// The trace spans several windows, and one of its spans is resent after a flush.
 #[tokio::test(flavor = "multi_thread")]
-async fn spans_count_once_wherever_their_traces_lie() -> Result<()> {
+async fn spans_count_once_across_windows_and_resends() -> Result<()> {
     const MINUTE_NS: u64 = 60_000_000_000;
-    let tricord = Single::start(BINARY).await?;
+    let tricord = SingleProcess::start(BINARY).await?;
     let (client, now_ns) = (tricord.client(), now_ns());
     let span = |number: u64, start_ns: u64| {
         json!({
-            "traceId": ID, "spanId": format!("{number:016x}"), "parentSpanId": if number > 1 { "0000000000000001" } else { "" },
+            "traceId": TRACE_ID, "spanId": format!("{number:016x}"), "parentSpanId": if number > 1 { "0000000000000001" } else { "" },
             "name": "work", "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": now_ns.to_string(),
         })
     };
@@ -274,16 +288,16 @@ async fn spans_count_once_wherever_their_traces_lie() -> Result<()> {
 
 /// Zipkin tracers may use the same span ID for the client and server side of a call.
 #[tokio::test(flavor = "multi_thread")]
-async fn zipkin() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
     let now_us = now_ns() / 1000;
-    let span = |service: &str, kind: &str, id: &str, parent: Option<&str>, more: Value| {
+    let span = |service: &str, kind: &str, id: &str, parent: Option<&str>, extra: Value| {
         let mut span = json!({
-            "traceId": ID, "id": id, "parentId": parent, "kind": kind, "name": "get",
+            "traceId": TRACE_ID, "id": id, "parentId": parent, "kind": kind, "name": "get",
             "timestamp": now_us, "duration": 2000, "localEndpoint": { "serviceName": service },
         });
-        for (key, value) in more.as_object().into_iter().flatten() {
+        for (key, value) in extra.as_object().into_iter().flatten() {
             span[key] = value.clone();
         }
         span
@@ -300,24 +314,25 @@ async fn zipkin() -> Result<()> {
         span("stock", "CLIENT", query, Some(call), failed),
     ]);
     let json = ("Content-Type", "application/json");
-    let answer = client.post("/api/v2/spans", &[json], shop.to_string()).await?;
+    let response = client.post("/api/v2/spans", &[json], shop.to_string()).await?;
     ensure!(
-        answer.status == 202 && answer.text().contains("1 refused"),
+        response.status == 202 && response.text().contains("1 rejected"),
         "{} {}",
-        answer.status,
-        answer.text()
+        response.status,
+        response.text()
     );
-    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(stock.to_string().as_bytes())?;
-    let other = Client::new(tricord.otlp_http());
-    let answer = other.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], packed.finish()?).await?;
-    ensure!(answer.status == 202 && answer.text().is_empty(), "{} {}", answer.status, answer.text());
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(stock.to_string().as_bytes())?;
+    let otlp_client = TestClient::new(tricord.otlp_http());
+    let response =
+        otlp_client.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], encoder.finish()?).await?;
+    ensure!(response.status == 202 && response.text().is_empty(), "{} {}", response.status, response.text());
 
     let services = client.get("/jaeger/api/v3/services", &[]).await?.success()?.json()?;
     ensure!(services == json!({ "services": ["shop", "stock"] }), "{services}");
-    let of_stock = "{ resource.service.name = \"stock\" && kind = server }";
-    for (query, found) in [
-        (format!("{of_stock} > {{ span.peer.service = \"mysql\" && statusMessage = \"deadlock\" }}"), 1),
+    let stock_server = "{ resource.service.name = \"stock\" && kind = server }";
+    for (query, expected_count) in [
+        (format!("{stock_server} > {{ span.peer.service = \"mysql\" && statusMessage = \"deadlock\" }}"), 1),
         ("{ rootServiceName = \"shop\" && duration = 2ms } | count() = 4".to_owned(), 1),
         ("{ span.error != nil }".to_owned(), 0),
         // If two spans share an ID, the client span is the parent of the server span.
@@ -331,7 +346,7 @@ async fn zipkin() -> Result<()> {
         ("{ parent.service.name != nil } | by(parent.resource.service.name) | count() = 2".to_owned(), 1),
     ] {
         let traces = client.get("/tempo/api/search", &[("q", query.as_str())]).await?.success()?.json()?;
-        ensure!(traces["traces"].as_array().map(Vec::len) == Some(found), "{query}: {traces}");
+        ensure!(traces["traces"].as_array().map(Vec::len) == Some(expected_count), "{query}: {traces}");
     }
     Ok(())
 }

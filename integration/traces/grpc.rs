@@ -18,12 +18,12 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 /// A gRPC client for one address and one tenant.
-struct Caller {
+struct GrpcClient {
     client: Grpc<tonic::transport::Channel>,
     tenant: &'static str,
 }
 
-impl Caller {
+impl GrpcClient {
     async fn new(address: &str, tenant: &'static str) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(Duration::from_secs(60));
         let client = Grpc::new(endpoint.connect().await?).max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -31,16 +31,18 @@ impl Caller {
     }
 
     /// Calls a method and returns all response messages. A unary method returns one.
-    async fn call<Asked, Answered>(&self, path: &'static str, asked: Asked) -> Result<Vec<Answered>, Status>
+    async fn call<Req, Resp>(&self, path: &'static str, body: Req) -> Result<Vec<Resp>, Status>
     where
-        Asked: Message + 'static,
-        Answered: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         let mut client = self.client.clone();
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut request = Request::new(asked);
-        request.metadata_mut().insert("x-scope-orgid", self.tenant.parse().expect("plain text"));
-        let codec = tonic_prost::ProstCodec::<Asked, Answered>::default();
+        let mut request = Request::new(body);
+        request
+            .metadata_mut()
+            .insert("x-scope-orgid", self.tenant.parse().expect("the tenant is a valid header value"));
+        let codec = tonic_prost::ProstCodec::<Req, Resp>::default();
         let path = PathAndQuery::from_static(path);
         let mut stream = client.server_streaming(request, path, codec).await?.into_inner();
         let mut messages = Vec::new();

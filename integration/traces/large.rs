@@ -11,43 +11,46 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use prost::Message;
 use serde_json::Value;
-use tricord_testkit::{Answer, Client, Single};
+use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
 
-use crate::traces::apis::{ID, now_ns};
+use crate::traces::apis::{TRACE_ID, now_ns};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// `LARGE_TRACE_SPANS` overrides this size.
-const SPANS: usize = 100_000;
-const TOGETHER: usize = 5_000;
-const SERVICES: usize = 20;
-const CALLS: usize = 4;
+const DEFAULT_SPAN_COUNT: usize = 100_000;
+const SPANS_PER_REQUEST: usize = 5_000;
+const SERVICE_COUNT: usize = 20;
+const CHILDREN_PER_SPAN: usize = 4;
 /// Limit on a query's peak memory per span: about three times the size of an encoded span.
-const BYTES_PER_SPAN: usize = 1_500;
+const MAX_MEMORY_BYTES_PER_SPAN: usize = 1_500;
 
-fn text(key: &str, value: String) -> KeyValue {
+fn string_attribute(key: &str, value: String) -> KeyValue {
     let value = Some(AnyValue { value: Some(Any::StringValue(value)) });
     KeyValue { key: key.to_owned(), value, ..KeyValue::default() }
 }
 
-fn id(span: usize) -> Vec<u8> {
+fn span_id(span: usize) -> Vec<u8> {
     (span as u64 + 1).to_be_bytes().to_vec()
 }
 
-fn span(at_ns: u64, span: usize) -> Span {
-    let start_time_unix_nano = at_ns + span as u64 * 1_000;
+fn build_span(start_ns: u64, span: usize) -> Span {
+    let start_time_unix_nano = start_ns + span as u64 * 1_000;
     let status = AnyValue { value: Some(Any::IntValue(if span % 100 == 99 { 500 } else { 200 })) };
     Span {
-        trace_id: u128::from_str_radix(ID, 16).unwrap_or_default().to_be_bytes().to_vec(),
-        span_id: id(span),
-        parent_span_id: span.checked_sub(1).map_or(vec![], |before| id(before / CALLS)),
+        trace_id: u128::from_str_radix(TRACE_ID, 16).unwrap_or_default().to_be_bytes().to_vec(),
+        span_id: span_id(span),
+        parent_span_id: span.checked_sub(1).map_or(vec![], |previous| span_id(previous / CHILDREN_PER_SPAN)),
         name: format!("GET /items/{}", span % 50),
         kind: 2 + (span % 2) as i32,
         start_time_unix_nano,
         end_time_unix_nano: start_time_unix_nano + 50_000_000,
         attributes: vec![
-            text("url.full", format!("https://shop.example/items/{span}?from=a-list-of-items&page=17")),
-            text("http.request.method", "GET".to_owned()),
-            text("thread.name", format!("worker-{}", span % 64)),
+            string_attribute(
+                "url.full",
+                format!("https://shop.example/items/{span}?from=a-list-of-items&page=17"),
+            ),
+            string_attribute("http.request.method", "GET".to_owned()),
+            string_attribute("thread.name", format!("worker-{}", span % 64)),
             KeyValue {
                 key: "http.response.status_code".to_owned(),
                 value: Some(status),
@@ -58,20 +61,23 @@ fn span(at_ns: u64, span: usize) -> Span {
     }
 }
 
-async fn send(client: &Client, at_ns: u64, spans: std::ops::Range<usize>) -> Result<()> {
-    for first in spans.clone().step_by(TOGETHER) {
+async fn send_spans(client: &TestClient, start_ns: u64, spans: std::ops::Range<usize>) -> Result<()> {
+    for first in spans.clone().step_by(SPANS_PER_REQUEST) {
         let group = |service: usize| {
-            let attributes =
-                vec![text("service.name", format!("service-{service}")), text("host.name", "h".repeat(200))];
-            let spans = (first..(first + TOGETHER).min(spans.end)).filter(|span| span % SERVICES == service);
-            let spans = spans.map(|number| span(at_ns, number)).collect();
+            let attributes = vec![
+                string_attribute("service.name", format!("service-{service}")),
+                string_attribute("host.name", "h".repeat(200)),
+            ];
+            let spans = (first..(first + SPANS_PER_REQUEST).min(spans.end))
+                .filter(|span| span % SERVICE_COUNT == service);
+            let spans = spans.map(|number| build_span(start_ns, number)).collect();
             ResourceSpans {
                 resource: Some(Resource { attributes, ..Resource::default() }),
                 scope_spans: vec![ScopeSpans { spans, ..ScopeSpans::default() }],
                 ..ResourceSpans::default()
             }
         };
-        let request = ExportTraceServiceRequest { resource_spans: (0..SERVICES).map(group).collect() };
+        let request = ExportTraceServiceRequest { resource_spans: (0..SERVICE_COUNT).map(group).collect() };
         let headers = [("content-type", "application/x-protobuf")];
         client.post("/v1/traces", &headers, request.encode_to_vec()).await?.success()?;
     }
@@ -79,61 +85,79 @@ async fn send(client: &Client, at_ns: u64, spans: std::ops::Range<usize>) -> Res
 }
 
 /// Returns a memory field of `/proc/<pid>/status`, in bytes.
-fn memory(pid: u32, name: &str) -> Result<usize> {
+fn read_proc_status_bytes(pid: u32, name: &str) -> Result<usize> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name)).context("no such line")?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(name))
+        .context("field not found in the process status")?;
     Ok(line.trim_matches([':', '\t', ' ', 'k', 'B']).parse::<usize>()? * 1024)
 }
 
 /// Sends a request and logs its cost. Returns the response and how far the server's peak resident memory
 /// rose, in bytes.
-async fn ask(tricord: &mut Single, path: &str, parameters: &[(&str, &str)]) -> Result<(Answer, usize)> {
-    let (client, pid) = (tricord.client().within(Duration::from_secs(300)), tricord.process().pid());
+async fn measure_request(
+    tricord: &mut SingleProcess,
+    path: &str,
+    parameters: &[(&str, &str)],
+) -> Result<(HttpResponse, usize)> {
+    let (client, pid) = (tricord.client().with_timeout(Duration::from_secs(300)), tricord.process().pid());
     // Reset the peak (`VmHWM`) to the current resident size.
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
-    let (before, began) = (memory(pid, "VmRSS")?, Instant::now());
-    let answer = client.get(path, parameters).await?;
-    let took = began.elapsed();
-    let grown = memory(pid, "VmHWM")?.saturating_sub(before);
-    let told = format!("{took:?}, {} bytes, {} MiB more memory", answer.body.len(), grown >> 20);
-    writeln!(std::io::stderr(), "{path} {parameters:?}: {told}")?;
-    Ok((answer, grown))
+    let (rss_before, started) = (read_proc_status_bytes(pid, "VmRSS")?, Instant::now());
+    let response = client.get(path, parameters).await?;
+    let elapsed = started.elapsed();
+    let memory_growth = read_proc_status_bytes(pid, "VmHWM")?.saturating_sub(rss_before);
+    let summary =
+        format!("{elapsed:?}, {} bytes, {} MiB more memory", response.body.len(), memory_growth >> 20);
+    writeln!(std::io::stderr(), "{path} {parameters:?}: {summary}")?;
+    Ok((response, memory_growth))
 }
 
-fn count(answer: &Answer, of: &str) -> usize {
-    String::from_utf8_lossy(&answer.body).matches(of).count()
+fn count_occurrences(response: &HttpResponse, pattern: &str) -> usize {
+    String::from_utf8_lossy(&response.body).matches(pattern).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trace_of_a_hundred_thousand_spans_is_read_analysed_and_queried() -> Result<()> {
-    let spans = std::env::var("LARGE_TRACE_SPANS").ok().and_then(|spans| spans.parse().ok()).unwrap_or(SPANS);
-    let mut tricord = Single::start(BINARY).await?;
-    let (client, at_ns) = (tricord.client(), now_ns() - 60_000_000_000);
+async fn large_trace_is_read_analyzed_and_queried_in_bounded_memory() -> Result<()> {
+    let spans = std::env::var("LARGE_TRACE_SPANS")
+        .ok()
+        .and_then(|spans| spans.parse().ok())
+        .unwrap_or(DEFAULT_SPAN_COUNT);
+    let mut tricord = SingleProcess::start(BINARY).await?;
+    let (client, start_ns) = (tricord.client(), now_ns() - 60_000_000_000);
     // Half of the trace is flushed, and half stays in the memtable.
-    send(&client, at_ns, 0..spans / 2).await?;
+    send_spans(&client, start_ns, 0..spans / 2).await?;
     client.post("/api/v1/admin/flush", &[], "").await?.success()?;
-    send(&client, at_ns, spans / 2..spans).await?;
+    send_spans(&client, start_ns, spans / 2..spans).await?;
 
-    let mut most = 0;
-    for (path, of_each) in [
-        (format!("/tempo/api/v2/traces/{ID}"), "\"startTimeUnixNano\""),
-        (format!("/jaeger/api/traces/{ID}"), "\"operationName\""),
-        (format!("/jaeger/api/v3/traces/{ID}"), "\"startTimeUnixNano\""),
+    let mut max_growth = 0;
+    for (path, span_marker) in [
+        (format!("/tempo/api/v2/traces/{TRACE_ID}"), "\"startTimeUnixNano\""),
+        (format!("/jaeger/api/traces/{TRACE_ID}"), "\"operationName\""),
+        (format!("/jaeger/api/v3/traces/{TRACE_ID}"), "\"startTimeUnixNano\""),
     ] {
-        let (answer, grown) = ask(&mut tricord, &path, &[]).await?;
-        let found = count(&answer.success()?, of_each);
+        let (response, memory_growth) = measure_request(&mut tricord, &path, &[]).await?;
+        let found = count_occurrences(&response.success()?, span_marker);
         ensure!(found == spans, "{path}: {found} spans");
-        most = most.max(grown);
+        max_growth = max_growth.max(memory_growth);
     }
-    let request = tricord_testkit::http().build()?.get(client.url(&format!("/tempo/api/traces/{ID}")));
+    let request = tricord_testkit::http_client_builder()
+        .build()?
+        .get(client.url(&format!("/tempo/api/traces/{TRACE_ID}")));
     let protobuf = request.header("Accept", "application/protobuf").send().await?.bytes().await?;
-    let read = TracesData::decode(protobuf)?.resource_spans;
-    let read = read.iter().flat_map(|group| &group.scope_spans).map(|group| group.spans.len()).sum::<usize>();
-    ensure!(read == spans, "{read} spans in protobuf");
-    let (answer, grown) = ask(&mut tricord, &format!("/api/v1/traces/{ID}/analysis"), &[]).await?;
-    let analysis = answer.success()?.json()?;
+    let resource_spans = TracesData::decode(protobuf)?.resource_spans;
+    let decoded_count = resource_spans
+        .iter()
+        .flat_map(|group| &group.scope_spans)
+        .map(|group| group.spans.len())
+        .sum::<usize>();
+    ensure!(decoded_count == spans, "{decoded_count} spans in protobuf");
+    let (response, memory_growth) =
+        measure_request(&mut tricord, &format!("/api/v1/traces/{TRACE_ID}/analysis"), &[]).await?;
+    let analysis = response.success()?.json()?;
     ensure!(analysis["data"]["spans"] == spans && analysis["data"]["errors"] == 0, "{analysis}");
-    most = most.max(grown);
+    max_growth = max_growth.max(memory_growth);
 
     let failed = spans / 100;
     for (query, matched) in [
@@ -145,55 +169,71 @@ async fn a_trace_of_a_hundred_thousand_spans_is_read_analysed_and_queried() -> R
             spans / 50 + spans / 64,
         ),
     ] {
-        let (answer, grown) = ask(&mut tricord, "/tempo/api/search", &[("q", query)]).await?;
-        let found = answer.success()?.json()?["traces"][0]["spanSets"][0]["matched"].as_u64().unwrap_or(0);
-        ensure!(found.abs_diff(matched as u64) <= matched as u64 / 10, "{query}: {found} and not {matched}");
-        most = most.max(grown);
+        let (response, memory_growth) =
+            measure_request(&mut tricord, "/tempo/api/search", &[("q", query)]).await?;
+        let found = response.success()?.json()?["traces"][0]["spanSets"][0]["matched"].as_u64().unwrap_or(0);
+        ensure!(
+            found.abs_diff(matched as u64) <= matched as u64 / 10,
+            "{query}: matched {found} spans, expected about {matched}"
+        );
+        max_growth = max_growth.max(memory_growth);
     }
     let query = "{ nestedSetParent < 0 } >> {} | count_over_time() by(resource.service.name)";
-    let (answer, grown) = ask(&mut tricord, "/tempo/api/metrics/query", &[("q", query)]).await?;
-    let series = answer.success()?.json()?["series"].take();
+    let (response, memory_growth) =
+        measure_request(&mut tricord, "/tempo/api/metrics/query", &[("q", query)]).await?;
+    let series = response.success()?.json()?["series"].take();
     let values =
         series.as_array().into_iter().flatten().map(|series| series["value"].as_f64().unwrap_or(0.0));
     ensure!(values.sum::<f64>() == (spans - 1) as f64, "{series}");
-    most = most.max(grown);
-    println!("at most {} bytes for each span", most / spans);
-    ensure!(most / spans <= BYTES_PER_SPAN, "{} bytes for each span", most / spans);
+    max_growth = max_growth.max(memory_growth);
+    println!("peak memory: {} bytes per span", max_growth / spans);
+    ensure!(
+        max_growth / spans <= MAX_MEMORY_BYTES_PER_SPAN,
+        "peak memory is {} bytes per span",
+        max_growth / spans
+    );
     Ok(())
 }
 
 /// The response contains as many spans as fit, and reports how many are missing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trace_larger_than_an_answer_comes_in_part() -> Result<()> {
-    const ALL: usize = 20_000;
-    let mut tricord = Single::builder(BINARY).flags(["--proxy-max-partial-bytes=2MiB"]).start().await?;
-    let (client, at_ns) = (tricord.client(), now_ns() - 60_000_000_000);
-    send(&client, at_ns, 0..ALL).await?;
-    let mut first = None;
-    for (path, pointer, of_each) in [
-        (format!("/tempo/api/v2/traces/{ID}"), "/message", "\"startTimeUnixNano\""),
-        (format!("/tempo/api/traces/{ID}"), "", "\"startTimeUnixNano\""),
-        (format!("/jaeger/api/traces/{ID}"), "/data/0/warnings/0", "\"operationName\""),
-        (format!("/jaeger/api/v3/traces/{ID}"), "", "\"startTimeUnixNano\""),
-        (format!("/api/v1/traces/{ID}/analysis"), "/warnings/0", ""),
+async fn oversized_trace_is_truncated_with_a_warning() -> Result<()> {
+    const SPAN_COUNT: usize = 20_000;
+    let mut tricord =
+        SingleProcess::builder(BINARY).flags(["--proxy-max-partial-bytes=2MiB"]).start().await?;
+    let (client, start_ns) = (tricord.client(), now_ns() - 60_000_000_000);
+    send_spans(&client, start_ns, 0..SPAN_COUNT).await?;
+    let mut first_count = None;
+    for (path, pointer, span_marker) in [
+        (format!("/tempo/api/v2/traces/{TRACE_ID}"), "/message", "\"startTimeUnixNano\""),
+        (format!("/tempo/api/traces/{TRACE_ID}"), "", "\"startTimeUnixNano\""),
+        (format!("/jaeger/api/traces/{TRACE_ID}"), "/data/0/warnings/0", "\"operationName\""),
+        (format!("/jaeger/api/v3/traces/{TRACE_ID}"), "", "\"startTimeUnixNano\""),
+        (format!("/api/v1/traces/{TRACE_ID}/analysis"), "/warnings/0", ""),
     ] {
-        let (answer, _) = ask(&mut tricord, &path, &[]).await?;
-        let (answer, body) = (answer.clone().success()?, answer.json()?);
+        let (response, _) = measure_request(&mut tricord, &path, &[]).await?;
+        let (response, body) = (response.clone().success()?, response.json()?);
         if !pointer.is_empty() {
-            let told = body
+            let warning = body
                 .pointer(pointer)
                 .and_then(Value::as_str)
                 .with_context(|| format!("{path}: no warning"))?;
-            ensure!(told.contains(&format!("of {ALL} spans the first")), "{path}: {told}");
-        }
-        if !of_each.is_empty() {
-            let found = count(&answer, of_each);
-            let missing = answer.headers.get("x-tricord-missing-spans").context("no header")?.to_str()?;
             ensure!(
-                found > 1000 && found + missing.parse::<usize>()? == ALL,
+                warning.contains(&format!("has {SPAN_COUNT} spans; returned the first")),
+                "{path}: {warning}"
+            );
+        }
+        if !span_marker.is_empty() {
+            let found = count_occurrences(&response, span_marker);
+            let missing = response.headers.get("x-tricord-missing-spans").context("no header")?.to_str()?;
+            ensure!(
+                found > 1000 && found + missing.parse::<usize>()? == SPAN_COUNT,
                 "{path}: {found}, {missing} missing"
             );
-            ensure!(*first.get_or_insert(found) == found, "{path}: {found} and not {first:?}");
+            ensure!(
+                *first_count.get_or_insert(found) == found,
+                "{path}: {found} spans, but the first API returned {first_count:?}"
+            );
         }
         let denied = client.get(&path, &[("partial_response", "deny")]).await?;
         ensure!((400..500).contains(&denied.status), "{path}: {}", denied.status);

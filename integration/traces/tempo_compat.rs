@@ -7,40 +7,40 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use tricord_testkit::{LocalCluster, Shape, Single};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// The reason for each deliberate difference from Tempo, with the IDs of the affected cases.
-const ON_PURPOSE: [(&str, &[&str]); 21] = [
-    ("attributes of the parent may be asked for", &["type-errors-042", "type-errors-043"]),
-    ("times of events compare with all other times", &["intrinsics-event-018", "arithmetic-076"]),
+const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 21] = [
+    ("queries may use attributes of the parent span", &["type-errors-042", "type-errors-043"]),
+    ("event times can be compared with any other duration", &["intrinsics-event-018", "arithmetic-076"]),
     (
-        "lists compare with lists, and none of their elements may be equal for `!=`",
+        "arrays can be compared with arrays, and `!=` requires that no element is equal",
         &["comparisons-047", "comparisons-048", "arrays-028"],
     ),
-    ("a span without links has no attributes of links", &["nil-021"]),
+    ("a span without links has no link attributes", &["nil-021"]),
     (
-        "pipelines in brackets go with sets in brackets, and sums into aggregates",
+        "parenthesized pipelines combine with parenthesized spansets, and aggregates accept arithmetic",
         &["spanset-logic-016", "aggregates-029"],
     ),
     (
-        "spans without a value and those with the text `nil` are one group, and all are there",
+        "spans without a value and spans with the string `nil` form one complete group",
         &["group-coalesce-014"],
     ),
-    ("a trace has the name of its root whatever the query asks for", &["group-coalesce-023"]),
+    ("a trace always has the name of its root span, regardless of the query", &["group-coalesce-023"]),
     (
-        "siblings are numbered by their start, not as they came",
+        "siblings are numbered by start time, not by arrival order",
         &["nested-set-008", "nested-set-015", "nested-set-016", "drilldown-017"],
     ),
-    ("a quantile of twelve values is not that of eleven", &["metrics-quantile-010"]),
-    ("2^53 + 1 lies above 2^53", &["metrics-histogram-009"]),
+    ("the quantile covers all twelve values, not eleven", &["metrics-quantile-010"]),
+    ("2^53 + 1 is greater than 2^53", &["metrics-histogram-009"]),
     (
-        "that a span lacks an attribute is no value which `compare` would list",
+        "`compare` does not list a missing attribute as a value",
         &["metrics-compare-002", "metrics-compare-006", "drilldown-003", "drilldown-004"],
     ),
     (
-        "a search may go over any time, to the second too, as text, and return more",
+        "a search accepts long and empty time ranges, RFC 3339 times and more limit values",
         &[
             "search-params-004",
             "search-params-008",
@@ -50,7 +50,7 @@ const ON_PURPOSE: [(&str, &[&str]); 21] = [
         ],
     ),
     (
-        "searches without TraceQL tell services and spans too",
+        "searches without TraceQL also return services and spans",
         &[
             "search-params-028",
             "search-params-030",
@@ -64,14 +64,14 @@ const ON_PURPOSE: [(&str, &[&str]); 21] = [
             "search-params-045",
         ],
     ),
-    ("a tag without a value is a mistake that is told", &["search-params-035"]),
+    ("a tag without a value is an error", &["search-params-035"]),
     (
-        "lists have no empty names and no numbers that nobody chooses",
+        "tag values omit empty names and internal numbers",
         &["tag-values-018", "tag-values-042", "tag-values-054"],
     ),
-    ("the older list knows scopes", &["tag-values-060"]),
+    ("the v1 tag values API supports scopes", &["tag-values-060"]),
     (
-        "what a query and a time narrow is narrow",
+        "tag values are filtered exactly by query and time range",
         &[
             "tag-values-filtered-016",
             "tag-values-filtered-022",
@@ -80,58 +80,62 @@ const ON_PURPOSE: [(&str, &[&str]); 21] = [
         ],
     ),
     (
-        "spans come back as they were sent",
+        "spans are returned as they were sent",
         &["trace-by-id-006", "trace-by-id-035", "trace-by-id-036", "trace-by-id-064", "trace-by-id-069"],
     ),
     ("a resource without attributes gets a service name, or Grafana drops its spans", &["trace-by-id-040"]),
-    ("zeros are no trace id", &["trace-by-id-026"]),
-    ("a trace that is not there is not found, in both versions", &["trace-by-id-053", "trace-by-id-070"]),
+    ("an all-zero trace ID is invalid", &["trace-by-id-026"]),
+    (
+        "a missing trace is reported as not found by both API versions",
+        &["trace-by-id-053", "trace-by-id-070"],
+    ),
 ];
 
-fn folder() -> Result<PathBuf> {
+fn cases_dir() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../shared/traceql"))
 }
 
 /// Runs all cases and returns the IDs of those whose responses differ from Tempo's. If `otlp` is set, first
 /// sends the test spans to that address.
-fn ask(api: &str, otlp: Option<&str>) -> Result<BTreeSet<String>> {
+fn run_cases(api: &str, otlp: Option<&str>) -> Result<BTreeSet<String>> {
     let tempo = format!("http://{api}/tempo");
     let otlp = otlp.map(|address| format!("http://{address}"));
     let mut command = Command::new("python3");
-    command.arg(folder()?.join("check.py")).args(["--tempo", &tempo, "--show", "2000"]);
+    command.arg(cases_dir()?.join("check.py")).args(["--tempo", &tempo, "--show", "2000"]);
     command.args(otlp.iter().flat_map(|address| ["--otlp", address.as_str()]));
     let output = tokio::task::block_in_place(|| command.output())?;
-    let (shown, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     // The script exits with 1 if responses differ, which is expected here.
-    ensure!(output.status.code().is_some_and(|code| code < 2) && told.is_empty(), "check.py: {told}");
+    ensure!(output.status.code().is_some_and(|code| code < 2) && stderr.is_empty(), "check.py: {stderr}");
     // Each difference starts with the case ID and the request path.
-    let name = |line: &str| line.split_once("  /api/").map(|(name, _)| name.to_owned());
-    Ok(shown.lines().filter_map(name).collect())
+    let case_id = |line: &str| line.split_once("  /api/").map(|(case_id, _)| case_id.to_owned());
+    Ok(stdout.lines().filter_map(case_id).collect())
 }
 
-fn check(found: &BTreeSet<String>) -> Result<()> {
+fn check_differences(found: &BTreeSet<String>) -> Result<()> {
     let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
-    let expected: BTreeSet<&str> = ON_PURPOSE.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
-    let (new, gone): (Vec<_>, Vec<_>) =
+    let expected: BTreeSet<&str> =
+        DELIBERATE_DIFFERENCES.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
+    let (unexpected, obsolete): (Vec<_>, Vec<_>) =
         (found.difference(&expected).collect(), expected.difference(&found).collect());
-    ensure!(new.is_empty(), "other answers than Tempo's: {new:?}");
-    ensure!(gone.is_empty(), "answered as by Tempo, and still listed as different: {gone:?}");
+    ensure!(unexpected.is_empty(), "responses differ from Tempo's: {unexpected:?}");
+    ensure!(obsolete.is_empty(), "these cases match Tempo but are still listed as different: {obsolete:?}");
     Ok(())
 }
 
 // scripts/test.sh selects this test by `recorded_answers` in its name.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the recorded answers in ../shared/traceql; make test runs it where they are"]
-async fn recorded_answers_of_tempo_are_given_from_memory_and_from_disk() -> Result<()> {
-    let mut tricord = Single::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
-    check(&ask(tricord.http(), Some(tricord.otlp_http()))?)?;
+#[ignore = "needs the recorded responses in ../shared/traceql; make test runs it if they exist"]
+async fn matches_recorded_answers_of_tempo() -> Result<()> {
+    let mut tricord = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
+    check_differences(&run_cases(tricord.http(), Some(tricord.otlp_http()))?)?;
     tricord.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
-    check(&ask(tricord.http(), None)?)?;
+    check_differences(&run_cases(tricord.http(), None)?)?;
     tricord.terminate().await?;
     tricord.restart().await?;
-    check(&ask(tricord.http(), None)?)?;
+    check_differences(&run_cases(tricord.http(), None)?)?;
 
-    let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+    let cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let otlp = cluster.member("ingester-1")?.otlp_http.clone();
-    check(&ask(&cluster.member("proxy-1")?.http, otlp.as_deref())?)
+    check_differences(&run_cases(&cluster.member("proxy-1")?.http, otlp.as_deref())?)
 }

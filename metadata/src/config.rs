@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
 use tricord_wire::{Error, ErrorKind};
 
-use crate::state::Bootstrap;
+use crate::state::BootstrapParams;
 
 /// Maximum number of shards in a new cluster. The count can never change, and each shard adds overhead on
 /// every data node.
@@ -104,47 +104,50 @@ impl Config {
     ///
     /// # Errors
     /// `Invalid`, naming the invalid setting.
-    pub fn check(&self) -> Result<(), Error> {
-        let wrong = |text: &str| Err(Error::new(ErrorKind::Invalid, text.to_owned()));
+    pub fn validate(&self) -> Result<(), Error> {
+        let invalid = |message: &str| Err(Error::new(ErrorKind::Invalid, message.to_owned()));
         if self
             .advertise
             .rsplit_once(':')
             .is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
         {
-            return wrong("the advertised address is not host:port; set --advertise");
+            return invalid("the advertised address must have the form host:port; set --advertise");
         }
         if self.node_lease.as_millis() < 200 {
-            return wrong("a node lease below 200 ms would declare busy nodes dead");
+            return invalid("node_lease must be at least 200 ms, or busy nodes would be considered dead");
         }
         if self.heartbeat_interval.is_zero()
             || self.election_timeout.as_millis() < self.heartbeat_interval.as_millis() * 3
         {
-            return wrong("the election time must be at least three Raft heartbeats");
+            return invalid(
+                "heartbeat_interval must be positive, and election_timeout at least three times as long",
+            );
         }
-        check_bootstrap(&self.bootstrap(String::new()))
+        validate_bootstrap(&self.bootstrap_params(String::new()))
     }
 
     /// Checks that `create_among` is either empty or lists several members, including this one.
-    pub(crate) fn check_members(&self) -> Result<(), Error> {
+    pub(crate) fn validate_initial_members(&self) -> Result<(), Error> {
         if self.create_among.len() == 1 {
-            let text = "one metadata member alone that has lost its disk would create a second cluster: create the first one with \
-                        `tricord cluster init` instead of create_cluster, or name more members";
-            return Err(Error::new(ErrorKind::Invalid, text));
+            let message = "create_cluster requires more than one metadata member, because a single member would \
+                 create a second cluster after losing its disk; list more members, or use `tricord \
+                 cluster init` instead";
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
         if self.create_among.is_empty() || self.create_among.contains(&self.advertise) {
             return Ok(());
         }
-        let text = format!(
-            "a cluster is created among {}, and this member is none of them: --metadata has to name {} as well",
+        let message = format!(
+            "this member is not among the initial members {}; add {} to --metadata",
             self.create_among.join(", "),
             self.advertise
         );
-        Err(Error::new(ErrorKind::Invalid, text))
+        Err(Error::new(ErrorKind::Invalid, message))
     }
 
     /// Returns the parameters for creating a cluster whose only member is this one.
-    pub(crate) fn bootstrap(&self, cluster_id: String) -> Bootstrap {
-        Bootstrap {
+    pub(crate) fn bootstrap_params(&self, cluster_id: String) -> BootstrapParams {
+        BootstrapParams {
             cluster_id,
             shards: self.shards,
             replicas: self.replicas,
@@ -155,17 +158,23 @@ impl Config {
 }
 
 /// Validates the parameters of a new cluster.
-pub(crate) fn check_bootstrap(bootstrap: &Bootstrap) -> Result<(), Error> {
-    let wrong = |text: String| Err(Error::new(ErrorKind::Invalid, text));
+pub(crate) fn validate_bootstrap(bootstrap: &BootstrapParams) -> Result<(), Error> {
+    let invalid = |message: String| Err(Error::new(ErrorKind::Invalid, message));
     if bootstrap.shards == 0 || bootstrap.shards > MAX_SHARDS {
-        return wrong(format!("{} shards: use 1 to {MAX_SHARDS}", bootstrap.shards));
+        return invalid(format!(
+            "invalid shard count {}: must be between 1 and {MAX_SHARDS}",
+            bootstrap.shards
+        ));
     }
     if bootstrap.replicas == 0 || bootstrap.replicas > MAX_REPLICAS {
-        return wrong(format!("{} replicas: use 1 to {MAX_REPLICAS}", bootstrap.replicas));
+        return invalid(format!(
+            "invalid replica count {}: must be between 1 and {MAX_REPLICAS}",
+            bootstrap.replicas
+        ));
     }
     if bootstrap.min_insync == 0 || bootstrap.min_insync > bootstrap.replicas {
-        return wrong(format!(
-            "min_insync {}: use 1 to the number of replicas {}",
+        return invalid(format!(
+            "invalid min_insync {}: must be between 1 and the replica count {}",
             bootstrap.min_insync, bootstrap.replicas
         ));
     }
@@ -173,7 +182,7 @@ pub(crate) fn check_bootstrap(bootstrap: &Bootstrap) -> Result<(), Error> {
     members.sort();
     members.dedup();
     if members.is_empty() || members.len() != bootstrap.members.len() || members.len() > 9 {
-        return wrong("the members must be 1 to 9 different addresses".to_owned());
+        return invalid("the member list must contain 1 to 9 distinct addresses".to_owned());
     }
     Ok(())
 }

@@ -25,5 +25,5 @@ mod visitors;
 
 pub use config::Config;
 pub use raft::check;
-pub use service::{Deps, Member, start};
+pub use service::{MemberDeps, MetadataMember, start};
 pub use tricord_wire::{Error, ErrorKind};

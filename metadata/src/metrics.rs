@@ -4,8 +4,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_runtime::Metrics;
 
-use crate::raft::Leadership;
-use crate::state::State;
+use crate::raft::LeaderStatus;
+use crate::state::ClusterState;
 
 pub(crate) struct MemberMetrics {
     term: Gauge,
@@ -24,7 +24,7 @@ pub(crate) struct MemberMetrics {
     rule_groups: Gauge,
     rulers: Gauge,
     pub(crate) accepted: Counter,
-    pub(crate) refused: Counter,
+    pub(crate) rejected: Counter,
     pub(crate) heartbeats: Counter,
     pub(crate) watches: Gauge,
 }
@@ -34,12 +34,12 @@ impl MemberMetrics {
         let gauge = |name: &str, help: &str| metrics.gauge(&format!("tricord_metadata_{name}"), help);
         let counter = |name: &str, help: &str| metrics.counter(&format!("tricord_metadata_{name}"), help);
         Self {
-            term: gauge("term", "Raft term"),
-            leader: gauge("leader", "Id of the leading member, 0 when unknown"),
-            is_leader: gauge("is_leader", "Whether this member leads"),
-            applied: gauge("applied_index", "Last applied entry of the Raft log"),
+            term: gauge("term", "Current Raft term"),
+            leader: gauge("leader", "Member ID of the Raft leader, or 0 if unknown"),
+            is_leader: gauge("is_leader", "1 if this member is the Raft leader, otherwise 0"),
+            applied: gauge("applied_index", "Index of the last applied Raft log entry"),
             nodes: gauge("nodes", "Registered processes"),
-            nodes_alive: gauge("nodes_alive", "Registered processes whose heartbeats arrive"),
+            nodes_alive: gauge("nodes_alive", "Registered processes that are sending heartbeats"),
             map_version: gauge("map_version", "Version of the shard map"),
             shards_without_primary: gauge(
                 "shards_without_live_primary",
@@ -47,52 +47,66 @@ impl MemberMetrics {
             ),
             shards_under_replicated: gauge(
                 "shards_under_replicated",
-                "Shards with fewer live in-sync copies than wanted",
+                "Shards with fewer live in-sync replicas than the replication factor",
             ),
             shards_read_only: gauge(
                 "shards_read_only",
-                "Shards with fewer live in-sync copies than a write needs",
+                "Shards with fewer live in-sync replicas than min_insync, which cannot accept writes",
             ),
-            members: gauge("members", "Members of the metadata group, as its leader knows them; 0 on others"),
+            members: gauge(
+                "members",
+                "Members of the metadata group; reported by the leader, 0 on other members",
+            ),
             members_silent: gauge(
                 "members_silent",
-                "Members that have not answered the leader for some seconds",
+                "Members that have not responded to the leader for several seconds",
             ),
-            format_level: gauge("format_level", "The newest formats that all members and data nodes know"),
-            rule_groups: gauge("rule_groups", "Groups of rules of all tenants"),
-            rulers: gauge("rulers", "Processes that share the evaluation of rules"),
-            accepted: counter("proposals_accepted", "Changes of a shard's place that were taken"),
-            refused: counter("proposals_refused", "Changes of a shard's place that were refused"),
-            heartbeats: counter("heartbeats", "Heartbeats of nodes that this member took as leader"),
-            watches: gauge("watches", "Open watches of the shard map"),
+            format_level: gauge(
+                "format_level",
+                "Highest format level that all metadata members and data nodes support",
+            ),
+            rule_groups: gauge("rule_groups", "Rule groups of all tenants"),
+            rulers: gauge("rulers", "Processes that evaluate rules"),
+            accepted: counter(
+                "proposals_accepted",
+                "Shard configuration changes proposed by primaries that were accepted",
+            ),
+            rejected: counter(
+                "proposals_refused",
+                "Shard configuration changes proposed by primaries that were rejected",
+            ),
+            heartbeats: counter("heartbeats", "Node heartbeats that this member received as leader"),
+            watches: gauge("watches", "Open shard map watches"),
         }
     }
 
     /// Updates the gauges for the Raft status and the cluster state.
-    pub(crate) fn show(&self, leadership: &Leadership, state: &State) {
+    pub(crate) fn update(&self, leadership: &LeaderStatus, state: &ClusterState) {
         self.term.set(leadership.term as i64);
         self.leader.set(leadership.leader as i64);
-        self.is_leader.set(i64::from(leadership.mine));
+        self.is_leader.set(i64::from(leadership.is_leader));
         self.applied.set(leadership.applied as i64);
         self.nodes.set(state.nodes.len() as i64);
         self.nodes_alive.set(state.nodes.values().filter(|node| node.info.alive).count() as i64);
         self.map_version.set(state.version as i64);
-        let headless =
+        let without_primary =
             state.shards.iter().filter(|shard| !shard.primary.is_some_and(|node| state.is_alive(node)));
-        self.shards_without_primary.set(headless.count() as i64);
-        let live =
+        self.shards_without_primary.set(without_primary.count() as i64);
+        let count_live =
             |nodes: &[tricord_model::NodeId]| nodes.iter().filter(|node| state.is_alive(**node)).count();
-        let thin = state.shards.iter().filter(|shard| live(&shard.in_sync) < state.replicas as usize);
-        self.shards_under_replicated.set(thin.count() as i64);
-        let stopped = state.shards.iter().filter(|shard| live(&shard.in_sync) < state.min_insync as usize);
-        self.shards_read_only.set(stopped.count() as i64);
+        let under_replicated =
+            state.shards.iter().filter(|shard| count_live(&shard.in_sync) < state.replicas as usize);
+        self.shards_under_replicated.set(under_replicated.count() as i64);
+        let read_only =
+            state.shards.iter().filter(|shard| count_live(&shard.in_sync) < state.min_insync as usize);
+        self.shards_read_only.set(read_only.count() as i64);
         self.format_level.set(i64::from(state.format_level.max(1)));
         self.rule_groups.set(state.rules.groups.len() as i64);
         self.rulers.set(state.rules.rulers.len() as i64);
     }
 
     /// Sets the number of members and of unresponsive members. Only the leader knows them.
-    pub(crate) fn show_members(&self, members: usize, silent: usize) {
+    pub(crate) fn update_members(&self, members: usize, silent: usize) {
         self.members.set(members as i64);
         self.members_silent.set(silent as i64);
     }

@@ -1,5 +1,5 @@
 //! Replica placement and primary selection. The functions are pure: the leader calls [`plan`] with the
-//! replicated state and a [`Facts`], and proposes the resulting changes through Raft.
+//! replicated state and a [`PlacementInput`], and proposes the resulting changes through Raft.
 //!
 //! A shard's *target nodes* are the nodes that should store its replicas. A target without a replica joins
 //! the shard, and a replica on any other node is removed after all targets are in sync. A target is replaced
@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::{NodeInfo, ShardConfig};
 
-use crate::state::{Change, Command, State};
+use crate::state::{ClusterState, MetadataCommand, PlacementChange};
 
-use space::Rooms;
-pub use space::Space;
+pub use space::ClusterDiskUsage;
+use space::RemainingCapacity;
 
 /// Maximum number of replicas that may catch up on one node concurrently.
 const MAX_JOINING_PER_NODE: usize = 16;
@@ -28,7 +28,7 @@ const MAX_JOINING_PER_NODE: usize = 16;
 /// Inputs to placement that are not in the replicated state. They come from the leader's clock and from
 /// heartbeats.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct PlacementInput {
     /// Nodes that are considered permanently lost. Their replicas are rebuilt on other nodes.
     pub gone: BTreeSet<NodeId>,
     /// Whether the initial data nodes have had enough time to register.
@@ -38,26 +38,26 @@ pub struct Facts {
     /// The load of each shard, in additive units. A shard without an entry has weight 0.
     pub weights: BTreeMap<ShardId, u64>,
     /// Replica sizes and the free capacity of each node.
-    pub space: Space,
+    pub disk_usage: ClusterDiskUsage,
 }
 
 /// Replica, primary and joiner counts per node, updated while a plan is built.
-struct Loads {
-    copies: BTreeMap<NodeId, usize>,
+struct NodeLoads {
+    replicas: BTreeMap<NodeId, usize>,
     primaries: BTreeMap<NodeId, usize>,
     joining: BTreeMap<NodeId, usize>,
 }
 
-impl Loads {
-    fn of(state: &State) -> Self {
+impl NodeLoads {
+    fn from_state(state: &ClusterState) -> Self {
         let mut loads =
-            Self { copies: BTreeMap::new(), primaries: BTreeMap::new(), joining: BTreeMap::new() };
+            Self { replicas: BTreeMap::new(), primaries: BTreeMap::new(), joining: BTreeMap::new() };
         for node in state.data_nodes() {
-            loads.copies.insert(node.id, 0);
+            loads.replicas.insert(node.id, 0);
             loads.primaries.insert(node.id, 0);
         }
-        for node in state.homes.iter().flatten() {
-            *loads.copies.entry(*node).or_default() += 1;
+        for node in state.target_nodes.iter().flatten() {
+            *loads.replicas.entry(*node).or_default() += 1;
         }
         for config in &state.shards {
             if let Some(primary) = config.primary {
@@ -70,8 +70,8 @@ impl Loads {
         loads
     }
 
-    fn copies(&self, node: NodeId) -> usize {
-        self.copies.get(&node).copied().unwrap_or(0)
+    fn replicas(&self, node: NodeId) -> usize {
+        self.replicas.get(&node).copied().unwrap_or(0)
     }
 
     fn primaries(&self, node: NodeId) -> usize {
@@ -79,155 +79,172 @@ impl Loads {
     }
 
     /// Picks the least loaded of `nodes` as primary and increments its count.
-    fn take_primary(&mut self, nodes: &[NodeId]) -> Option<NodeId> {
+    fn assign_primary(&mut self, nodes: &[NodeId]) -> Option<NodeId> {
         let chosen =
-            nodes.iter().copied().min_by_key(|node| (self.primaries(*node), self.copies(*node), *node))?;
+            nodes.iter().copied().min_by_key(|node| (self.primaries(*node), self.replicas(*node), *node))?;
         *self.primaries.entry(chosen).or_default() += 1;
         Some(chosen)
     }
 
     /// Picks an additional target and increments its count. Prefers a zone that `targets` does not use yet,
     /// then the node with the fewest replicas.
-    fn take_home(&mut self, state: &State, candidates: &[NodeId], homes: &[NodeId]) -> Option<NodeId> {
-        let free = candidates.iter().copied().filter(|node| !homes.contains(node));
-        let chosen = free.min_by_key(|node| (shares_zone(state, *node, homes), self.copies(*node), *node))?;
-        *self.copies.entry(chosen).or_default() += 1;
+    fn assign_target(
+        &mut self,
+        state: &ClusterState,
+        candidates: &[NodeId],
+        targets: &[NodeId],
+    ) -> Option<NodeId> {
+        let eligible = candidates.iter().copied().filter(|node| !targets.contains(node));
+        let chosen =
+            eligible.min_by_key(|node| (shares_zone(state, *node, targets), self.replicas(*node), *node))?;
+        *self.replicas.entry(chosen).or_default() += 1;
         Some(chosen)
     }
 }
 
 /// Returns true if `node` has a zone and another node in `others` is in the same zone.
-fn shares_zone(state: &State, node: NodeId, others: &[NodeId]) -> bool {
+fn shares_zone(state: &ClusterState, node: NodeId, others: &[NodeId]) -> bool {
     let zone = |node: &NodeId| {
         state.nodes.get(node).map(|node| node.info.zone.as_str()).filter(|zone| !zone.is_empty())
     };
-    let own = zone(&node);
-    own.is_some() && others.iter().filter(|other| **other != node).any(|other| zone(other) == own)
+    let node_zone = zone(&node);
+    node_zone.is_some() && others.iter().filter(|other| **other != node).any(|other| zone(other) == node_zone)
 }
 
 /// Returns the next placement changes. Apply them and call this again until it returns no changes.
 #[must_use]
-pub fn plan(state: &State, facts: &Facts) -> Vec<Change> {
+pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange> {
     if !state.is_bootstrapped() {
         return Vec::new();
     }
     if state.shards.iter().any(|config| config.primary.is_none()) {
-        return if facts.settled { place(state) } else { Vec::new() };
+        return if input.settled { plan_initial_placement(state) } else { Vec::new() };
     }
-    let (mut loads, mut rooms) = (Loads::of(state), Rooms::of(state, &facts.space));
-    let mut changes: Vec<Change> = Vec::new();
-    for (config, homes) in state.shards.iter().zip(&state.homes) {
-        let wanted = rehome(state, facts, (config, homes), &mut loads, &mut rooms);
-        if wanted != *homes {
-            changes.push(Change::Home { shard: config.shard, from: homes.clone(), to: wanted.clone() });
+    let (mut loads, mut capacity) =
+        (NodeLoads::from_state(state), RemainingCapacity::new(state, &input.disk_usage));
+    let mut changes: Vec<PlacementChange> = Vec::new();
+    for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
+        let new_targets = reassign_replicas(state, input, (config, targets), &mut loads, &mut capacity);
+        if new_targets != *targets {
+            changes.push(PlacementChange::SetTargetNodes {
+                shard: config.shard,
+                from: targets.clone(),
+                to: new_targets.clone(),
+            });
         }
-        if let Some(next) = step(state, config, &wanted, &mut loads) {
-            changes.push(Change::Configure { expected: config.epoch, config: next });
+        if let Some(next) = next_config(state, config, &new_targets, &mut loads) {
+            changes.push(PlacementChange::Configure { expected: config.epoch, config: next });
         }
     }
-    if changes.is_empty() && facts.calm {
-        changes.extend(even::even_out(state, facts, &loads, &rooms));
+    if changes.is_empty() && input.calm {
+        changes.extend(even::plan_rebalance(state, input, &loads, &capacity));
     }
     changes
 }
 
 /// Plans the initial placement. All shards are empty, so their replicas start in sync.
-fn place(state: &State) -> Vec<Change> {
+fn plan_initial_placement(state: &ClusterState) -> Vec<PlacementChange> {
     let usable = |node: &&NodeInfo| node.alive && !node.draining;
     let candidates: Vec<NodeId> = state.data_nodes().filter(usable).map(|node| node.id).collect();
     if candidates.len() < state.min_insync.max(1) as usize {
         return Vec::new();
     }
-    let copies = candidates.len().min(state.replicas as usize);
-    let mut loads = Loads::of(state);
+    let replica_count = candidates.len().min(state.replicas as usize);
+    let mut loads = NodeLoads::from_state(state);
     let mut changes = Vec::new();
     for config in state.shards.iter().filter(|config| config.primary.is_none()) {
-        let mut homes = Vec::with_capacity(copies);
-        while homes.len() < copies
-            && let Some(home) = loads.take_home(state, &candidates, &homes)
+        let mut targets = Vec::with_capacity(replica_count);
+        while targets.len() < replica_count
+            && let Some(target) = loads.assign_target(state, &candidates, &targets)
         {
-            homes.push(home);
+            targets.push(target);
         }
-        let primary = loads.take_primary(&homes);
-        let from = state.homes.get(config.shard.0 as usize).cloned().unwrap_or_default();
-        changes.push(Change::Home { shard: config.shard, from, to: homes.clone() });
-        let config = ShardConfig { primary, in_sync: homes, joining: Vec::new(), ..config.clone() };
-        changes.push(Change::Configure { expected: config.epoch, config });
+        let primary = loads.assign_primary(&targets);
+        let from = state.target_nodes.get(config.shard.0 as usize).cloned().unwrap_or_default();
+        changes.push(PlacementChange::SetTargetNodes { shard: config.shard, from, to: targets.clone() });
+        let config = ShardConfig { primary, in_sync: targets, joining: Vec::new(), ..config.clone() };
+        changes.push(PlacementChange::Configure { expected: config.epoch, config });
     }
     changes
 }
 
 /// Returns the new target nodes of a shard.
-fn rehome(
-    state: &State,
-    facts: &Facts,
-    (config, homes): (&ShardConfig, &[NodeId]),
-    loads: &mut Loads,
-    rooms: &mut Rooms<'_>,
+fn reassign_replicas(
+    state: &ClusterState,
+    input: &PlacementInput,
+    (config, targets): (&ShardConfig, &[NodeId]),
+    loads: &mut NodeLoads,
+    capacity: &mut RemainingCapacity<'_>,
 ) -> Vec<NodeId> {
-    let stays = |node: &NodeInfo| !node.draining && !facts.gone.contains(&node.id);
-    let usable: Vec<&NodeInfo> = state.data_nodes().filter(|node| stays(node)).collect();
+    let is_staying = |node: &NodeInfo| !node.draining && !input.gone.contains(&node.id);
+    let usable: Vec<&NodeInfo> = state.data_nodes().filter(|node| is_staying(node)).collect();
     let candidates: Vec<NodeId> = usable.iter().filter(|node| node.alive).map(|node| node.id).collect();
-    let wanted = (state.replicas as usize).min(usable.len());
-    let (mut kept, left): (Vec<NodeId>, Vec<NodeId>) = homes.iter().partition(|home| {
-        let is_usable = usable.iter().any(|node| node.id == **home);
-        is_usable && !(candidates.contains(home) && rooms.takes_back(**home, config))
+    let replica_count = (state.replicas as usize).min(usable.len());
+    let (mut new_targets, dropped): (Vec<NodeId>, Vec<NodeId>) = targets.iter().partition(|target| {
+        let is_usable = usable.iter().any(|node| node.id == **target);
+        is_usable && !(candidates.contains(target) && capacity.release_if_overcommitted(**target, config))
     });
-    while kept.len() < wanted {
+    while new_targets.len() < replica_count {
         let fitting: Vec<NodeId> =
-            candidates.iter().copied().filter(|node| rooms.fits(*node, config)).collect();
-        let Some(home) = loads.take_home(state, &fitting, &kept) else { break };
-        rooms.promise(home, config);
-        kept.push(home);
+            candidates.iter().copied().filter(|node| capacity.fits(*node, config)).collect();
+        let Some(target) = loads.assign_target(state, &fitting, &new_targets) else { break };
+        capacity.reserve(target, config);
+        new_targets.push(target);
     }
     // No other live node has capacity. Keep the replica on a draining node for now rather than reduce the
     // replica count.
-    if kept.len() < wanted {
-        let stay = |node: &&NodeId| state.is_alive(**node) && !kept.contains(node);
-        let stay: Vec<NodeId> = config.in_sync.iter().filter(stay).copied().collect();
-        kept.extend(stay.into_iter().take(wanted - kept.len()));
+    if new_targets.len() < replica_count {
+        let can_stay = |node: &&NodeId| state.is_alive(**node) && !new_targets.contains(node);
+        let staying: Vec<NodeId> = config.in_sync.iter().filter(can_stay).copied().collect();
+        new_targets.extend(staying.into_iter().take(replica_count - new_targets.len()));
     }
     // Keep a draining or lost target rather than drop below `min_insync`.
-    let missing = (state.min_insync as usize).saturating_sub(kept.len());
-    let rest: Vec<NodeId> = left.into_iter().filter(|home| !kept.contains(home)).collect();
-    kept.extend(rest.into_iter().take(missing));
-    kept
+    let missing = (state.min_insync as usize).saturating_sub(new_targets.len());
+    let fallbacks: Vec<NodeId> = dropped.into_iter().filter(|target| !new_targets.contains(target)).collect();
+    new_targets.extend(fallbacks.into_iter().take(missing));
+    new_targets
 }
 
 /// Returns the shards whose replicas could not move to any other node if `node` were drained now.
-pub(crate) fn stuck(state: &State, facts: &Facts, node: NodeId) -> Vec<ShardId> {
+pub(crate) fn unmovable_shards(state: &ClusterState, input: &PlacementInput, node: NodeId) -> Vec<ShardId> {
     let mut state = state.clone();
-    state.apply(Command::Drain { node, undo: false });
-    let (mut loads, mut rooms) = (Loads::of(&state), Rooms::of(&state, &facts.space));
-    let mut stuck = Vec::new();
-    for (config, homes) in state.shards.iter().zip(&state.homes) {
-        if rehome(&state, facts, (config, homes), &mut loads, &mut rooms).contains(&node) {
-            stuck.push(config.shard);
+    state.apply(MetadataCommand::Drain { node, undo: false });
+    let (mut loads, mut capacity) =
+        (NodeLoads::from_state(&state), RemainingCapacity::new(&state, &input.disk_usage));
+    let mut unmovable = Vec::new();
+    for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
+        if reassign_replicas(&state, input, (config, targets), &mut loads, &mut capacity).contains(&node) {
+            unmovable.push(config.shard);
         }
     }
-    stuck
+    unmovable
 }
 
 /// Returns the next configuration of a shard, or `None` if it needs no change.
-fn step(state: &State, config: &ShardConfig, homes: &[NodeId], loads: &mut Loads) -> Option<ShardConfig> {
+fn next_config(
+    state: &ClusterState,
+    config: &ShardConfig,
+    targets: &[NodeId],
+    loads: &mut NodeLoads,
+) -> Option<ShardConfig> {
     let mut next = config.clone();
     let live: Vec<NodeId> = config.in_sync.iter().copied().filter(|node| state.is_alive(*node)).collect();
     if !config.primary.is_some_and(|primary| state.is_alive(primary)) {
         // Without a live in-sync replica the shard must wait, because any other replica may be missing
         // acknowledged writes.
-        next.primary = Some(loads.take_primary(&live)?);
+        next.primary = Some(loads.assign_primary(&live)?);
         // If too few replicas are alive, the dead ones stay in the in-sync set: writes wait for them, and
         // reads continue.
         if live.len() >= state.min_insync as usize {
             next.in_sync = live;
         }
     }
-    leave(state, &mut next, homes, loads);
-    next.joining.retain(|node| homes.contains(node) && state.is_alive(*node));
-    for home in homes {
-        let joining = loads.joining.entry(*home).or_default();
-        if state.is_alive(*home) && !next.holds(*home) && *joining < MAX_JOINING_PER_NODE {
-            next.joining.push(*home);
+    remove_surplus_replicas(state, &mut next, targets, loads);
+    next.joining.retain(|node| targets.contains(node) && state.is_alive(*node));
+    for target in targets {
+        let joining = loads.joining.entry(*target).or_default();
+        if state.is_alive(*target) && !next.has_replica(*target) && *joining < MAX_JOINING_PER_NODE {
+            next.joining.push(*target);
             *joining += 1;
         }
     }
@@ -235,14 +252,19 @@ fn step(state: &State, config: &ShardConfig, homes: &[NodeId], loads: &mut Loads
 }
 
 /// Removes the replicas on non-target nodes once all targets are alive and in sync.
-fn leave(state: &State, next: &mut ShardConfig, homes: &[NodeId], loads: &mut Loads) {
-    let complete = homes.iter().all(|home| next.in_sync.contains(home) && state.is_alive(*home));
-    if !complete || homes.len() < state.min_insync.max(1) as usize || next.in_sync.len() == homes.len() {
+fn remove_surplus_replicas(
+    state: &ClusterState,
+    next: &mut ShardConfig,
+    targets: &[NodeId],
+    loads: &mut NodeLoads,
+) {
+    let complete = targets.iter().all(|target| next.in_sync.contains(target) && state.is_alive(*target));
+    if !complete || targets.len() < state.min_insync.max(1) as usize || next.in_sync.len() == targets.len() {
         return;
     }
-    next.in_sync.retain(|node| homes.contains(node));
-    if !next.primary.is_some_and(|primary| homes.contains(&primary)) {
-        next.primary = loads.take_primary(homes);
+    next.in_sync.retain(|node| targets.contains(node));
+    if !next.primary.is_some_and(|primary| targets.contains(&primary)) {
+        next.primary = loads.assign_primary(targets);
     }
 }
 

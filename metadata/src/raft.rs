@@ -21,19 +21,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tricord_metadata_client::Dial;
+use tricord_metadata_client::Dialer;
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind};
 
-pub(crate) use disk::{Disk, Identity, Key};
+pub(crate) use disk::{MemberIdentity, MetaKey, RaftDb};
 
-use crate::state::{Command, Reply, State};
+use crate::state::{ClusterState, CommandReply, MetadataCommand};
 
 openraft::declare_raft_types!(
     /// The types with which openraft is instantiated.
     pub(crate) TypeConfig:
-        D = Command,
-        R = Reply,
+        D = MetadataCommand,
+        R = CommandReply,
         NodeId = u64,
         Node = BasicNode,
         Entry = openraft::Entry<TypeConfig>,
@@ -44,13 +44,13 @@ openraft::declare_raft_types!(
 /// Timeout for a write or a linearizable read. After a write times out, its outcome is unknown.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of log entries between snapshots.
-const SNAPSHOT_EVERY: u64 = 1000;
+const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of log entries retained before a snapshot, so that lagging members can catch up from the log.
-const LOG_KEPT: u64 = 200;
+const RETAINED_LOG_ENTRIES: u64 = 200;
 
 /// Raft heartbeat and election timing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timing {
+pub(crate) struct RaftTiming {
     /// Interval between the leader's heartbeats, in milliseconds.
     pub(crate) heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds. The maximum is twice this value.
@@ -62,40 +62,40 @@ pub(crate) struct Timing {
 /// # Errors
 /// `Corrupt` if the data is corrupt, or `Internal` if it cannot be read.
 pub fn check(dir: &std::path::Path) -> Result<(), Error> {
-    Disk::check(dir)
+    RaftDb::check(dir)
 }
 
 /// This member's view of the Raft leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Leadership {
+pub(crate) struct LeaderStatus {
     pub(crate) term: u64,
     /// The leader's member ID, or 0 if unknown.
     pub(crate) leader: u64,
     /// The leader's `host:port`, if known.
     pub(crate) address: Option<String>,
     /// Whether this member is the leader and a majority has acknowledged it recently.
-    pub(crate) mine: bool,
+    pub(crate) is_leader: bool,
     /// Whether this member is the leader or follows a known leader.
-    pub(crate) current: bool,
+    pub(crate) has_leader: bool,
     pub(crate) applied: u64,
 }
 
 /// This member's handle to the Raft group.
-pub(crate) struct Group {
+pub(crate) struct RaftGroup {
     raft: openraft::Raft<TypeConfig>,
-    identity: Identity,
+    identity: MemberIdentity,
     election_ms: u64,
-    answered: network::Answered,
+    last_contact: network::LastContact,
 }
 
-impl Group {
+impl RaftGroup {
     /// Starts Raft from the data in `disk`. Each newly applied state is published to `states`.
     pub(crate) async fn open(
-        disk: Arc<Disk>,
-        identity: Identity,
-        timing: Timing,
-        dial: Arc<dyn Dial>,
-        states: Arc<watch::Sender<Arc<State>>>,
+        disk: Arc<RaftDb>,
+        identity: MemberIdentity,
+        timing: RaftTiming,
+        dial: Arc<dyn Dialer>,
+        states: Arc<watch::Sender<Arc<ClusterState>>>,
     ) -> Result<Self, Error> {
         let config = openraft::Config {
             cluster_name: identity.bootstrap.cluster_id.clone(),
@@ -103,24 +103,25 @@ impl Group {
             election_timeout_min: timing.election_ms,
             election_timeout_max: timing.election_ms * 2,
             install_snapshot_timeout: 5_000,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-            max_in_snapshot_log_to_keep: LOG_KEPT,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),
+            max_in_snapshot_log_to_keep: RETAINED_LOG_ENTRIES,
             purge_batch_size: 64,
             ..Default::default()
         };
         let config = Arc::new(config.validate().map_err(Error::internal)?);
         let log = log_store::LogStore::new(disk.clone());
-        let machine = machine::Machine::open(disk, states)?;
-        let answered = network::Answered::default();
-        let peers = network::Peers::new(dial, identity.bootstrap.cluster_id.clone(), answered.clone());
+        let machine = machine::StateMachine::open(disk, states)?;
+        let last_contact = network::LastContact::default();
+        let peers =
+            network::PeerFactory::new(dial, identity.bootstrap.cluster_id.clone(), last_contact.clone());
         let raft = openraft::Raft::new(identity.member, config, peers, log, machine)
             .await
             .map_err(Error::internal)?;
-        Ok(Self { raft, identity, election_ms: timing.election_ms, answered })
+        Ok(Self { raft, identity, election_ms: timing.election_ms, last_contact })
     }
 
     /// Returns this member's ID and cluster.
-    pub(crate) fn identity(&self) -> &Identity {
+    pub(crate) fn identity(&self) -> &MemberIdentity {
         &self.identity
     }
 
@@ -129,63 +130,64 @@ impl Group {
         if self.raft.is_initialized().await.map_err(Error::internal)? {
             return Ok(());
         }
-        let Identity { bootstrap, recovery, .. } = &self.identity;
-        let id = |index| Identity::first(index, bootstrap, recovery.as_ref()).member;
+        let MemberIdentity { bootstrap, recovery, .. } = &self.identity;
+        let id = |index| MemberIdentity::initial(index, bootstrap, recovery.as_ref()).member;
         let member = |(index, address): (usize, &String)| (id(index), BasicNode::new(address));
         let members: BTreeMap<u64, BasicNode> = bootstrap.members.iter().enumerate().map(member).collect();
         self.raft.initialize(members).await.map_err(Error::internal)
     }
 
-    pub(crate) fn leadership(&self) -> Leadership {
+    pub(crate) fn leader_status(&self) -> LeaderStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         let leader = metrics.current_leader.unwrap_or(0);
-        let leads = metrics.state == ServerState::Leader && leader == self.identity.member;
-        let alone = membership.voter_ids().count() == 1;
-        let heard = metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.election_ms * 2);
-        let mine = leads && (alone || heard);
-        Leadership {
+        let in_leader_state = metrics.state == ServerState::Leader && leader == self.identity.member;
+        let is_sole_voter = membership.voter_ids().count() == 1;
+        let has_recent_quorum =
+            metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.election_ms * 2);
+        let is_leader = in_leader_state && (is_sole_voter || has_recent_quorum);
+        LeaderStatus {
             term: metrics.current_term,
             leader,
             address: membership.get_node(&leader).map(|node| node.addr.clone()),
-            mine,
-            current: mine || (!leads && leader != 0),
+            is_leader,
+            has_leader: is_leader || (!in_leader_state && leader != 0),
             applied: metrics.last_applied.map_or(0, |log| log.index),
         }
     }
 
     /// Fails unless this member is the leader. The error contains the leader's address, if known.
-    pub(crate) fn check_leads(&self) -> Result<(), Error> {
-        let leadership = self.leadership();
-        if leadership.mine {
+    pub(crate) fn require_leader(&self) -> Result<(), Error> {
+        let status = self.leader_status();
+        if status.is_leader {
             return Ok(());
         }
-        Err(not_leader(leadership.address.as_deref().filter(|_| leadership.leader != self.identity.member)))
+        Err(not_leader_error(status.address.as_deref().filter(|_| status.leader != self.identity.member)))
     }
 
     /// Confirms with a majority that this member is still the leader, and waits until it has applied
     /// everything that was committed before the call.
-    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+    pub(crate) async fn ensure_linearizable(&self) -> Result<(), Error> {
         match timeout(WRITE_TIMEOUT, self.raft.ensure_linearizable()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => match error.forward_to_leader() {
-                Some(to) => Err(forward(to)),
+                Some(forward) => Err(forward_error(forward)),
                 None => Err(Error::new(ErrorKind::Unavailable, error.to_string())),
             },
-            Err(_) => Err(no_majority()),
+            Err(_) => Err(quorum_timeout_error()),
         }
     }
 
     /// Replicates a command through the Raft log and returns its reply. A rejected command becomes an error.
-    pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {
+    pub(crate) async fn write(&self, command: MetadataCommand) -> Result<CommandReply, Error> {
         let reply = match timeout(WRITE_TIMEOUT, self.raft.client_write(command)).await {
             Ok(Ok(response)) => response.data,
             Ok(Err(error)) => return Err(write_error(&error)),
-            Err(_) => return Err(no_majority()),
+            Err(_) => return Err(quorum_timeout_error()),
         };
         match reply {
-            Reply::Refused { kind, message } => {
+            CommandReply::Rejected { kind, message } => {
                 Err(Error::new(kind.parse().unwrap_or(ErrorKind::Internal), message))
             }
             reply => Ok(reply),
@@ -198,7 +200,9 @@ impl Group {
             Kind::Append => encode(&self.raft.append_entries(decode(body)?).await),
             Kind::Vote => encode(&self.raft.vote(decode(body)?).await),
             Kind::Snapshot => encode(&self.raft.install_snapshot(decode(body)?).await),
-            Kind::Identify | Kind::Who => Err(Error::new(ErrorKind::Invalid, "an identity is not for Raft")),
+            Kind::Identify | Kind::Who => {
+                Err(Error::new(ErrorKind::Invalid, "an identity request is not a Raft message"))
+            }
         }
     }
 
@@ -212,7 +216,7 @@ impl Group {
 
 fn write_error(error: &RaftError<u64, ClientWriteError<u64, BasicNode>>) -> Error {
     match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => forward(to),
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => forward_error(forward),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             Error::new(ErrorKind::Conflict, error.to_string())
         }
@@ -222,24 +226,24 @@ fn write_error(error: &RaftError<u64, ClientWriteError<u64, BasicNode>>) -> Erro
     }
 }
 
-fn forward(to: &ForwardToLeader<u64, BasicNode>) -> Error {
-    not_leader(to.leader_node.as_ref().map(|node| node.addr.as_str()))
+fn forward_error(forward: &ForwardToLeader<u64, BasicNode>) -> Error {
+    not_leader_error(forward.leader_node.as_ref().map(|node| node.addr.as_str()))
 }
 
 /// The leader's address must be the last word of the message, because clients of all versions parse it from
 /// there.
-fn not_leader(address: Option<&str>) -> Error {
-    let text = match address {
-        Some(address) => format!("this metadata member does not lead, ask {address}"),
-        None => "this metadata member does not lead, and knows nobody who does".to_owned(),
+fn not_leader_error(address: Option<&str>) -> Error {
+    let message = match address {
+        Some(address) => format!("this metadata member is not the leader; the leader is {address}"),
+        None => "this metadata member is not the leader, and no leader is known".to_owned(),
     };
-    Error::new(ErrorKind::NotServing, text)
+    Error::new(ErrorKind::NotServing, message)
 }
 
-fn no_majority() -> Error {
+fn quorum_timeout_error() -> Error {
     Error::new(
         ErrorKind::Timeout,
-        "no majority of the metadata members answered in time; the change may still happen",
+        "timeout waiting for a majority of the metadata members; the change may still be applied",
     )
 }
 

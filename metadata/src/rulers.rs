@@ -13,7 +13,7 @@
 //! - A ruler is removed from the list only after all its leases have expired, so an empty list means that
 //!   there are no leases.
 //!
-//! [`Keeper`] makes the decisions. It does no I/O and takes the time as an argument.
+//! [`RulerLeaseManager`] makes the decisions. It does no I/O and takes the time as an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,39 +22,39 @@ use tricord_metadata_client::RULE_BUCKETS;
 use tricord_wire::proto::metadata as pb;
 
 use crate::config::Config;
-use crate::state::{Assignment, Command, Ruler, State};
+use crate::state::{ClusterState, MetadataCommand, RulerAssignment, RulerInfo};
 
 /// Maximum number of rulers. Any additional ruler would get no bucket.
 const MAX_RULERS: usize = RULE_BUCKETS as usize;
 /// Retry delay for a ruler that is joining or leaving, because the leader is about to change the assignment.
-const SOON: Duration = Duration::from_millis(200);
+const FAST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The leader's in-memory record of rulers and their leases. None of it is replicated.
-pub(crate) struct Keeper {
+pub(crate) struct RulerLeaseManager {
     lease: Duration,
     /// The term in which this member is the leader. `term_start` is when it first observed that term.
     term: Option<u64>,
-    began: Instant,
-    looked: Instant,
+    term_start: Instant,
+    last_tick: Instant,
     /// The time of each ruler's last request, and its address.
-    heard: BTreeMap<String, (Instant, String)>,
+    last_requests: BTreeMap<String, (Instant, String)>,
     /// Rulers that are being removed. They get no leases until they are removed and the given time has
     /// passed.
-    ending: BTreeMap<String, Instant>,
+    departing: BTreeMap<String, Instant>,
     /// The holder and expiry time of the last lease on each bucket.
-    lent: BTreeMap<u32, (String, Instant)>,
+    leases: BTreeMap<u32, (String, Instant)>,
 }
 
-impl Keeper {
+impl RulerLeaseManager {
     pub(crate) fn new(config: &Config, now: Instant) -> Self {
         Self {
             lease: config.rule_lease.into(),
             term: None,
-            began: now,
-            looked: now,
-            heard: BTreeMap::new(),
-            ending: BTreeMap::new(),
-            lent: BTreeMap::new(),
+            term_start: now,
+            last_tick: now,
+            last_requests: BTreeMap::new(),
+            departing: BTreeMap::new(),
+            leases: BTreeMap::new(),
         }
     }
 
@@ -64,136 +64,139 @@ impl Keeper {
     }
 
     /// Called whenever this member is not the leader.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn step_down(&mut self) {
         self.term = None;
     }
 
-    fn lead(&mut self, term: u64, now: Instant) {
+    fn observe_term(&mut self, term: u64, now: Instant) {
         // A concurrent request may still pass the previous term.
-        if self.term.is_none_or(|known| known < term) {
+        if self.term.is_none_or(|known_term| known_term < term) {
             self.term = Some(term);
-            self.began = now;
-            self.heard.clear();
-            self.ending.clear();
-            self.lent.clear();
+            self.term_start = now;
+            self.last_requests.clear();
+            self.departing.clear();
+            self.leases.clear();
         }
     }
 
     /// Grants a ruler leases on those of its buckets that no other ruler may still hold. The caller must pass
     /// the latest state, and a majority must have confirmed leadership in `term` after the request arrived.
-    pub(crate) fn answer(
+    pub(crate) fn grant_leases(
         &mut self,
-        state: &State,
+        state: &ClusterState,
         term: u64,
-        said: &pb::LeaseRulesRequest,
+        request: &pb::LeaseRulesRequest,
         now: Instant,
     ) -> pb::LeaseRulesResponse {
-        self.lead(term, now);
-        let none = Ruler::default();
-        let known = state.rules.rulers.get(&said.ruler);
-        let own = &known.unwrap_or(&none).buckets;
-        for held in said.held.iter().filter(|held| own.get(&held.bucket) == Some(&held.epoch)) {
-            self.lent.entry(held.bucket).or_insert_with(|| (said.ruler.clone(), now));
+        self.observe_term(term, now);
+        let unregistered = RulerInfo::default();
+        let registered = state.rules.rulers.get(&request.ruler);
+        let assigned = &registered.unwrap_or(&unregistered).buckets;
+        for held in request.held.iter().filter(|held| assigned.get(&held.bucket) == Some(&held.epoch)) {
+            self.leases.entry(held.bucket).or_insert_with(|| (request.ruler.clone(), now));
         }
-        if said.leaving {
-            self.heard.remove(&said.ruler);
+        if request.leaving {
+            self.last_requests.remove(&request.ruler);
             // An earlier request from this ruler may still be in flight.
-            self.ending.insert(said.ruler.clone(), now + self.grace());
-            for (_, until) in self.lent.values_mut().filter(|(ruler, _)| *ruler == said.ruler) {
+            self.departing.insert(request.ruler.clone(), now + self.grace());
+            for (_, until) in self.leases.values_mut().filter(|(ruler, _)| *ruler == request.ruler) {
                 *until = now;
             }
         }
-        let is_over = self.heard.len() >= MAX_RULERS && !self.heard.contains_key(&said.ruler);
-        if self.ending.contains_key(&said.ruler) || is_over {
-            return self.response(Vec::new(), if is_over { self.lease } else { SOON });
+        let is_over_limit =
+            self.last_requests.len() >= MAX_RULERS && !self.last_requests.contains_key(&request.ruler);
+        if self.departing.contains_key(&request.ruler) || is_over_limit {
+            return self.response(Vec::new(), if is_over_limit { self.lease } else { FAST_RETRY_DELAY });
         }
-        self.heard.insert(said.ruler.clone(), (now, said.address.clone()));
-        let mut next = if known.is_some() { self.lease / 4 } else { SOON };
+        self.last_requests.insert(request.ruler.clone(), (now, request.address.clone()));
+        let mut next_request = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
         let (mut buckets, grace) = (Vec::new(), self.grace());
-        for (bucket, epoch) in own {
-            let free = match self.lent.get(bucket) {
-                Some((ruler, _)) if *ruler == said.ruler => now,
+        for (bucket, epoch) in assigned {
+            let free_at = match self.leases.get(bucket) {
+                Some((ruler, _)) if *ruler == request.ruler => now,
                 Some((_, until)) => *until,
-                None if *epoch == state.rules.first => now,
-                None => self.began + grace,
+                None if *epoch == state.rules.first_assignment_revision => now,
+                None => self.term_start + grace,
             };
-            if free <= now {
-                self.lent.insert(*bucket, (said.ruler.clone(), now + grace));
+            if free_at <= now {
+                self.leases.insert(*bucket, (request.ruler.clone(), now + grace));
                 buckets.push(pb::RuleBucket { bucket: *bucket, epoch: *epoch });
             } else {
-                next = next.min(free - now);
+                next_request = next_request.min(free_at - now);
             }
         }
-        self.response(buckets, next)
+        self.response(buckets, next_request)
     }
 
-    fn response(&self, buckets: Vec<pb::RuleBucket>, next: Duration) -> pb::LeaseRulesResponse {
+    fn response(&self, buckets: Vec<pb::RuleBucket>, next_request: Duration) -> pb::LeaseRulesResponse {
         // Round up, so that the old lease has expired when the ruler retries.
-        let next_ms = next.as_millis() as u64 + 1;
+        let next_ms = next_request.as_millis() as u64 + 1;
         pb::LeaseRulesResponse { buckets, lease_ms: self.lease.as_millis() as u64, next_ms }
     }
 
     /// Returns a command that redistributes the buckets if the set of live rulers has changed. Call this
     /// periodically.
-    pub(crate) fn look(&mut self, state: &State, term: u64, now: Instant) -> Option<Command> {
-        self.lead(term, now);
+    pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Option<MetadataCommand> {
+        self.observe_term(term, now);
         let (rules, grace) = (&state.rules, self.grace());
         for (id, ruler) in &rules.rulers {
-            if !self.ending.contains_key(id) {
-                self.heard.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
+            if !self.departing.contains_key(id) {
+                self.last_requests.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
             }
         }
         // A leader that was paused or starved of CPU has missed requests, so it must not expire rulers.
-        if now.duration_since(self.looked) > self.lease / 2 {
-            self.heard.values_mut().for_each(|(at, _)| *at = now);
+        if now.duration_since(self.last_tick) > self.lease / 2 {
+            self.last_requests.values_mut().for_each(|(requested_at, _)| *requested_at = now);
         }
-        self.looked = now;
-        let ending = &mut self.ending;
-        self.heard.retain(|id, (at, _)| {
-            let lives = now.duration_since(*at) < grace;
-            if !lives {
-                ending.insert(id.clone(), now);
+        self.last_tick = now;
+        let departing = &mut self.departing;
+        self.last_requests.retain(|id, (requested_at, _)| {
+            let is_alive = now.duration_since(*requested_at) < grace;
+            if !is_alive {
+                departing.insert(id.clone(), now);
             }
-            lives
+            is_alive
         });
-        ending.retain(|id, until| rules.rulers.contains_key(id) || now < *until);
-        if self.heard.keys().eq(rules.rulers.keys()) {
+        departing.retain(|id, until| rules.rulers.contains_key(id) || now < *until);
+        if self.last_requests.keys().eq(rules.rulers.keys()) {
             return None;
         }
-        let shares = share(&rules.rulers, self.heard.keys());
+        let assignments = distribute_buckets(&rules.rulers, self.last_requests.keys());
         let ruler = |(id, buckets): (String, BTreeSet<u32>)| {
-            let address = self.heard.get(&id).map(|(_, address)| address.clone()).unwrap_or_default();
+            let address = self.last_requests.get(&id).map(|(_, address)| address.clone()).unwrap_or_default();
             (id, (address, buckets))
         };
-        let rulers = shares.into_iter().map(ruler).collect();
-        Some(Command::Rulers(Assignment { expected: rules.assigned, rulers }))
+        let rulers = assignments.into_iter().map(ruler).collect();
+        Some(MetadataCommand::Rulers(RulerAssignment { expected: rules.assignment_revision, rulers }))
     }
 }
 
 /// Distributes the buckets so that the counts differ by at most one, moving as few buckets as possible.
-fn share<'a>(
-    now: &BTreeMap<String, Ruler>,
+fn distribute_buckets<'a>(
+    current: &BTreeMap<String, RulerInfo>,
     rulers: impl Iterator<Item = &'a String>,
 ) -> BTreeMap<String, BTreeSet<u32>> {
-    let had =
-        |id: &String| now.get(id).map(|ruler| ruler.buckets.keys().copied().collect()).unwrap_or_default();
-    let mut shares: Vec<(String, BTreeSet<u32>)> = rulers.map(|id| (id.clone(), had(id))).collect();
+    let current_buckets = |id: &String| {
+        current.get(id).map(|ruler| ruler.buckets.keys().copied().collect()).unwrap_or_default()
+    };
+    let mut assignments: Vec<(String, BTreeSet<u32>)> =
+        rulers.map(|id| (id.clone(), current_buckets(id))).collect();
     // The rulers with the most buckets keep the remainder.
-    shares.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
-    let (count, all) = (shares.len().max(1), RULE_BUCKETS as usize);
-    let wanted = |at: usize| all / count + usize::from(at < all % count);
-    for (at, (_, buckets)) in shares.iter_mut().enumerate() {
-        while buckets.len() > wanted(at) {
+    assignments.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
+    let (count, total) = (assignments.len().max(1), RULE_BUCKETS as usize);
+    let quota = |index: usize| total / count + usize::from(index < total % count);
+    for (index, (_, buckets)) in assignments.iter_mut().enumerate() {
+        while buckets.len() > quota(index) {
             buckets.pop_last();
         }
     }
-    let given: BTreeSet<u32> = shares.iter().flat_map(|(_, buckets)| buckets).copied().collect();
-    let mut free = (0..RULE_BUCKETS).filter(|bucket| !given.contains(bucket));
-    for (at, (_, buckets)) in shares.iter_mut().enumerate() {
-        let missing = wanted(at) - buckets.len();
-        buckets.extend(free.by_ref().take(missing));
+    let assigned: BTreeSet<u32> = assignments.iter().flat_map(|(_, buckets)| buckets).copied().collect();
+    let mut unassigned = (0..RULE_BUCKETS).filter(|bucket| !assigned.contains(bucket));
+    for (index, (_, buckets)) in assignments.iter_mut().enumerate() {
+        let missing = quota(index) - buckets.len();
+        buckets.extend(unassigned.by_ref().take(missing));
     }
-    shares.into_iter().collect()
+    assignments.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -15,20 +15,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Credentials, Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides};
+use tricord_model::{Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides, TokenCredentials};
 use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
 use tricord_wire::ErrorKind;
 
 pub use credentials::CredentialChange;
-pub use recover::Recovery;
-pub use rules::{Assignment, RuleChange, Ruler, Rules};
+pub use recover::RecoveryParams;
+pub use rules::{RuleGroupChange, RuleState, RulerAssignment, RulerInfo};
 
 /// Version of the state format. Increment it when older versions can no longer read the state.
-pub const SCHEMA: u32 = 1;
+pub const SCHEMA_VERSION: u32 = 1;
 
 /// Parameters for creating a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bootstrap {
+pub struct BootstrapParams {
     /// Unique ID, generated when the cluster is created.
     pub cluster_id: String,
     /// Number of shards. It can never change.
@@ -44,7 +44,7 @@ pub struct Bootstrap {
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Node {
+pub struct RegisteredNode {
     /// Token that the node generated and stores with its identity.
     pub token: String,
     /// The node's entry in the shard map.
@@ -53,8 +53,8 @@ pub struct Node {
 
 /// The state that the metadata group replicates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
-    /// The [`SCHEMA`] with which the state was written.
+pub struct ClusterState {
+    /// The [`SCHEMA_VERSION`] with which the state was written.
     pub schema: u32,
     /// Shard map version, incremented by every change that is visible in the map.
     pub version: u64,
@@ -68,9 +68,10 @@ pub struct State {
     pub shards: Vec<ShardConfig>,
     /// The nodes that should store each shard's replicas, whether or not they are in sync yet. Indexed by
     /// shard ID.
-    pub homes: Vec<Vec<NodeId>>,
+    #[serde(rename = "homes")]
+    pub target_nodes: Vec<Vec<NodeId>>,
     /// All registered processes.
-    pub nodes: BTreeMap<NodeId, Node>,
+    pub nodes: BTreeMap<NodeId, RegisteredNode>,
     /// The next node ID. IDs are never reused.
     pub next_node: u64,
     /// The next Raft member ID.
@@ -83,31 +84,31 @@ pub struct State {
     pub format_level: u32,
     /// Authentication tokens that all processes accept.
     #[serde(default)]
-    pub credentials: Credentials,
+    pub credentials: TokenCredentials,
     /// Rule groups and their assignment to rulers. Clones of the state share them until they change.
     #[serde(default)]
-    pub rules: Arc<Rules>,
+    pub rules: Arc<RuleState>,
     /// The current or last restore from a backup.
     #[serde(default)]
     pub restore: RestoreState,
 }
 
-impl Default for State {
+impl Default for ClusterState {
     fn default() -> Self {
         Self {
-            schema: SCHEMA,
+            schema: SCHEMA_VERSION,
             version: 0,
             cluster_id: String::new(),
             replicas: 0,
             min_insync: 0,
             shards: Vec::new(),
-            homes: Vec::new(),
+            target_nodes: Vec::new(),
             nodes: BTreeMap::new(),
             next_node: 1,
             next_member: 1,
             limits: TenantOverrides::new(),
             format_level: 0,
-            credentials: Credentials::new(),
+            credentials: TokenCredentials::new(),
             rules: Arc::default(),
             restore: RestoreState::default(),
         }
@@ -116,9 +117,10 @@ impl Default for State {
 
 /// A placement change planned by the leader. Each change in a plan is applied or rejected independently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum PlacementChange {
     /// Sets a shard's target nodes if they still equal `from`.
-    Home {
+    #[serde(rename = "Home")]
+    SetTargetNodes {
         /// The shard to change.
         shard: ShardId,
         /// The expected current targets.
@@ -135,12 +137,12 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl PlacementChange {
     /// Returns the shard that the change applies to.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match self {
-            Self::Home { shard, .. } => *shard,
+            Self::SetTargetNodes { shard, .. } => *shard,
             Self::Configure { config, .. } => config.shard,
         }
     }
@@ -148,10 +150,10 @@ impl Change {
 
 /// A state change, stored as an entry in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
+pub enum MetadataCommand {
     /// Creates the cluster. Rejected if the cluster already exists.
     #[serde(rename = "Born")]
-    Bootstrap(Bootstrap),
+    Bootstrap(BootstrapParams),
     /// Registers a process or updates its address.
     Register {
         /// The token stored on the process's disk.
@@ -189,9 +191,10 @@ pub enum Command {
         shard: ShardId,
     },
     /// Placement changes planned by the leader.
-    Plan(Vec<Change>),
+    Plan(Vec<PlacementChange>),
     /// Removes dead nodes that have no replicas.
-    Forget(Vec<NodeId>),
+    #[serde(rename = "Forget")]
+    RemoveNodes(Vec<NodeId>),
     /// Allocates the ID of a new Raft member.
     AllocateMember,
     /// Changes a tenant's limits.
@@ -204,16 +207,16 @@ pub enum Command {
         clear: bool,
     },
     /// Initializes a group created by `tricord cluster recover`. Rejected if the cluster already exists.
-    Recover(Recovery),
+    Recover(RecoveryParams),
     /// Raises the format level after all members and data nodes support it. The commands below require level
     /// 2 or higher.
     FormatLevel(u32),
     /// Creates, changes or revokes a token.
     Credential(CredentialChange),
     /// Creates, replaces or deletes a rule group.
-    Rules(RuleChange),
+    Rules(RuleGroupChange),
     /// Assigns the rule buckets to rulers.
-    Rulers(Assignment),
+    Rulers(RulerAssignment),
     /// Enters or leaves the restoring state.
     SetRestoring {
         /// Name of the backup.
@@ -225,7 +228,7 @@ pub enum Command {
 
 /// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
+pub enum CommandReply {
     /// The command succeeded and has no result.
     Done,
     /// The ID of the registered node.
@@ -242,11 +245,13 @@ pub enum Reply {
         message: String,
     },
     /// The number of changes that were applied.
-    Taken(usize),
+    #[serde(rename = "Taken")]
+    AppliedCount(usize),
     /// The revision of a rule group, or 0 if the group does not exist.
     Revision(u64),
     /// The command was rejected.
-    Refused {
+    #[serde(rename = "Refused")]
+    Rejected {
         /// The name of the [`ErrorKind`].
         kind: String,
         /// User-facing error message.
@@ -254,11 +259,11 @@ pub enum Reply {
     },
 }
 
-fn refused(kind: ErrorKind, message: impl Into<String>) -> Reply {
-    Reply::Refused { kind: kind.as_str().to_owned(), message: message.into() }
+fn rejected(kind: ErrorKind, message: impl Into<String>) -> CommandReply {
+    CommandReply::Rejected { kind: kind.as_str().to_owned(), message: message.into() }
 }
 
-impl State {
+impl ClusterState {
     /// Returns the shard map that is published to the other roles.
     #[must_use]
     pub fn map(&self) -> ShardMap {
@@ -284,8 +289,9 @@ impl State {
 
     /// Returns the nodes whose role stores shards.
     pub fn data_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
-        let holds = |node: &&Node| matches!(node.info.role, NodeRole::Querier | NodeRole::All);
-        self.nodes.values().filter(holds).map(|node| &node.info)
+        let stores_shards =
+            |node: &&RegisteredNode| matches!(node.info.role, NodeRole::Querier | NodeRole::All);
+        self.nodes.values().filter(stores_shards).map(|node| &node.info)
     }
 
     /// Returns true if `node` is registered and marked alive.
@@ -296,48 +302,49 @@ impl State {
 
     /// Counts the shards that have a replica on `node` or have it as a target.
     #[must_use]
-    pub fn copies_on(&self, node: NodeId) -> u32 {
-        let held =
-            |(config, homes): &(&ShardConfig, &Vec<NodeId>)| config.holds(node) || homes.contains(&node);
-        self.shards.iter().zip(&self.homes).filter(held).count() as u32
+    pub fn replica_count(&self, node: NodeId) -> u32 {
+        let has_replica = |(config, targets): &(&ShardConfig, &Vec<NodeId>)| {
+            config.has_replica(node) || targets.contains(&node)
+        };
+        self.shards.iter().zip(&self.target_nodes).filter(has_replica).count() as u32
     }
 
     /// Applies one command.
-    pub fn apply(&mut self, command: Command) -> Reply {
+    pub fn apply(&mut self, command: MetadataCommand) -> CommandReply {
         match command {
-            Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
-            Command::Register { token, info } => self.register(token, info),
-            Command::Liveness(changes) => self.liveness(&changes),
-            Command::Drain { node, undo } => self.drain(node, undo),
-            Command::Propose { from, expected, proposed } => self.propose(from, expected, proposed),
-            Command::Restore { from, expected, shard } => self.restore_shard(from, expected, shard),
-            Command::Plan(changes) => {
-                Reply::Taken(changes.into_iter().filter(|change| self.change(change)).count())
-            }
-            Command::Forget(nodes) => self.forget(&nodes),
-            Command::AllocateMember => {
+            MetadataCommand::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
+            MetadataCommand::Register { token, info } => self.register(token, info),
+            MetadataCommand::Liveness(changes) => self.set_liveness(&changes),
+            MetadataCommand::Drain { node, undo } => self.set_draining(node, undo),
+            MetadataCommand::Propose { from, expected, proposed } => self.propose(from, expected, proposed),
+            MetadataCommand::Restore { from, expected, shard } => self.restore_shard(from, expected, shard),
+            MetadataCommand::Plan(changes) => CommandReply::AppliedCount(
+                changes.into_iter().filter(|change| self.apply_change(change)).count(),
+            ),
+            MetadataCommand::RemoveNodes(nodes) => self.remove_nodes(&nodes),
+            MetadataCommand::AllocateMember => {
                 self.next_member += 1;
-                Reply::Member(self.next_member - 1)
+                CommandReply::Member(self.next_member - 1)
             }
-            Command::Limits { tenant, limits, clear } => self.limit(tenant, &limits, clear),
-            Command::Recover(from) => self.recover(from),
-            Command::FormatLevel(level) => {
+            MetadataCommand::Limits { tenant, limits, clear } => self.set_limits(tenant, &limits, clear),
+            MetadataCommand::Recover(recovery) => self.recover(recovery),
+            MetadataCommand::FormatLevel(level) => {
                 if level > self.format_level {
                     self.format_level = level;
                     self.version += 1;
                 }
-                Reply::Done
+                CommandReply::Done
             }
-            Command::Credential(change) => self.change_credential(change),
-            Command::Rules(change) => self.change_rules(change),
-            Command::Rulers(to) => self.assign_rules(to),
-            Command::SetRestoring { backup, restoring } => self.set_restoring(backup, restoring),
+            MetadataCommand::Credential(change) => self.change_credential(change),
+            MetadataCommand::Rules(change) => self.change_rules(change),
+            MetadataCommand::Rulers(assignment) => self.assign_rules(assignment),
+            MetadataCommand::SetRestoring { backup, restoring } => self.set_restoring(backup, restoring),
         }
     }
 
-    fn bootstrap(&mut self, bootstrap: Bootstrap) -> Reply {
+    fn bootstrap(&mut self, bootstrap: BootstrapParams) -> CommandReply {
         if self.is_bootstrapped() {
-            return refused(ErrorKind::Conflict, format!("cluster {} exists already", self.cluster_id));
+            return rejected(ErrorKind::Conflict, format!("cluster {} already exists", self.cluster_id));
         }
         let unplaced = |shard| ShardConfig {
             shard: ShardId(shard),
@@ -350,50 +357,56 @@ impl State {
         self.replicas = bootstrap.replicas;
         self.min_insync = bootstrap.min_insync;
         self.shards = (0..bootstrap.shards).map(unplaced).collect();
-        self.homes = vec![Vec::new(); bootstrap.shards as usize];
+        self.target_nodes = vec![Vec::new(); bootstrap.shards as usize];
         self.next_member = bootstrap.members.len() as u64 + 1;
         self.version += 1;
-        Reply::Done
+        CommandReply::Done
     }
 
-    fn propose(&mut self, from: NodeId, expected: Epoch, proposed: ShardConfig) -> Reply {
+    fn propose(&mut self, from: NodeId, expected: Epoch, proposed: ShardConfig) -> CommandReply {
         let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
-            return refused(ErrorKind::NotFound, format!("there is no shard {}", proposed.shard));
+            return rejected(ErrorKind::NotFound, format!("shard {} not found", proposed.shard));
         };
         // Accept a retry of a proposal that was applied but whose response was lost.
         let repeated = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
         if repeated && current.epoch == Epoch(expected.0 + 1) {
-            return Reply::Proposal { accepted: true, config: current.clone(), message: String::new() };
+            return CommandReply::Proposal {
+                accepted: true,
+                config: current.clone(),
+                message: String::new(),
+            };
         }
         let verdict = if current.primary == Some(from) {
-            self.check(expected, &proposed, true)
+            self.validate_config(expected, &proposed, true)
         } else {
             Err(format!("node {from} is not the primary of shard {}", proposed.shard))
         };
         match verdict {
             Ok(()) => {
                 let config = self.configure(proposed);
-                Reply::Proposal { accepted: true, config, message: String::new() }
+                CommandReply::Proposal { accepted: true, config, message: String::new() }
             }
-            Err(message) => Reply::Proposal { accepted: false, config: current.clone(), message },
+            Err(message) => CommandReply::Proposal { accepted: false, config: current.clone(), message },
         }
     }
 
-    fn change(&mut self, change: &Change) -> bool {
+    fn apply_change(&mut self, change: &PlacementChange) -> bool {
         match change {
-            Change::Home { shard, from, to } => match self.homes.get_mut(shard.0 as usize) {
-                Some(homes) if homes == from && all_distinct(to.iter()) => {
-                    homes.clone_from(to);
-                    true
+            PlacementChange::SetTargetNodes { shard, from, to } => {
+                match self.target_nodes.get_mut(shard.0 as usize) {
+                    Some(targets) if targets == from && all_distinct(to.iter()) => {
+                        targets.clone_from(to);
+                        true
+                    }
+                    _ => false,
                 }
-                _ => false,
-            },
-            Change::Configure { expected, config } => {
-                let fits = self.check(*expected, config, false).is_ok();
-                if fits {
+            }
+            PlacementChange::Configure { expected, config } => {
+                let is_valid = self.validate_config(*expected, config, false).is_ok();
+                if is_valid {
                     self.configure(config.clone());
                 }
-                fits
+                is_valid
             }
         }
     }
@@ -407,9 +420,14 @@ impl State {
 
     /// Validates a proposed configuration. Only a primary may promote a joiner, because only it knows that
     /// the joiner has caught up.
-    fn check(&self, expected: Epoch, proposed: &ShardConfig, by_primary: bool) -> Result<(), String> {
+    fn validate_config(
+        &self,
+        expected: Epoch,
+        proposed: &ShardConfig,
+        by_primary: bool,
+    ) -> Result<(), String> {
         let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
-            return Err(format!("there is no shard {}", proposed.shard));
+            return Err(format!("shard {} not found", proposed.shard));
         };
         if current.epoch != expected {
             return Err(format!(
@@ -419,11 +437,11 @@ impl State {
         }
         // A shard that is being restored has fewer than `min_insync` replicas. Its in-sync set must not
         // shrink further.
-        let fewest = match current.in_sync.len() {
+        let min_replicas = match current.in_sync.len() {
             0 => self.min_insync as usize,
-            now => now.min(self.min_insync as usize),
+            count => count.min(self.min_insync as usize),
         };
-        if proposed.in_sync.len() < fewest {
+        if proposed.in_sync.len() < min_replicas {
             return Err(format!(
                 "{} in-sync replicas would be fewer than min_insync {}",
                 proposed.in_sync.len(),
@@ -434,24 +452,25 @@ impl State {
             return Err("the primary is not in the in-sync set".to_owned());
         }
         if !all_distinct(proposed.in_sync.iter().chain(&proposed.joining)) {
-            return Err("a node has two copies".to_owned());
+            return Err("a node is listed twice".to_owned());
         }
         if let Some(unknown) =
             proposed.in_sync.iter().chain(&proposed.joining).find(|node| !self.nodes.contains_key(node))
         {
-            return Err(format!("there is no node {unknown}"));
+            return Err(format!("node {unknown} not found"));
         }
         let first_placement = current.primary.is_none();
-        let complete = |node: &NodeId| {
+        let is_complete = |node: &NodeId| {
             current.in_sync.contains(node)
                 || first_placement
                 || (by_primary && current.joining.contains(node))
         };
-        if let Some(strange) = proposed.in_sync.iter().find(|node| !complete(node)) {
-            return Err(format!("node {strange} holds no complete copy"));
+        if let Some(invalid) = proposed.in_sync.iter().find(|node| !is_complete(node)) {
+            return Err(format!("node {invalid} has no complete replica"));
         }
-        if by_primary && let Some(strange) = proposed.joining.iter().find(|node| !current.holds(**node)) {
-            return Err(format!("node {strange} has no copy to complete"));
+        if by_primary && let Some(invalid) = proposed.joining.iter().find(|node| !current.has_replica(**node))
+        {
+            return Err(format!("node {invalid} has no replica to catch up"));
         }
         Ok(())
     }

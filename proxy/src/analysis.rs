@@ -27,93 +27,97 @@ use tricord_model::SpanRecord;
 use tricord_proxy_engine::Error;
 use tricord_traceql::value::Kind;
 
-use clocks::Clocks;
-use spans::{Link, Span, Spans, Texts};
-use tree::Tree;
-use waits::Bond;
+use clocks::ClockOffsets;
+use spans::{AnalyzedSpan, DecodedSpans, StringInterner, TraceLink};
+use tree::SpanTree;
+use waits::ParentRelation;
 
-pub use answer::Analysis;
+pub use answer::TraceAnalysis;
 pub use calls::ServiceCalls;
-pub use shown::Limit;
+pub use shown::ListLimit;
 
 /// Approximate memory that the analysis needs per span, in addition to the stored span.
 pub const BYTES_PER_SPAN: u64 = 512;
 
 /// A trace prepared for analysis: the span tree with clock skew corrected.
 #[derive(Debug)]
-pub struct Reading<'a> {
+pub struct TraceAnalyzer<'a> {
     records: &'a [SpanRecord],
     /// One span per record, in the same order, followed by the placeholders for lost spans.
-    spans: Vec<Span>,
-    texts: Texts,
-    links: Vec<Link>,
+    spans: Vec<AnalyzedSpan>,
+    strings: StringInterner,
+    links: Vec<TraceLink>,
     /// The zero point of all span times, in nanoseconds since the Unix epoch.
     epoch_ns: u64,
     /// The earliest span start after skew correction, relative to `epoch_ns`.
     start_ns: i64,
-    tree: Tree,
-    bonds: Vec<Bond>,
-    own_ns: Vec<i64>,
+    tree: SpanTree,
+    relations: Vec<ParentRelation>,
+    self_times_ns: Vec<i64>,
 }
 
 /// What a span's self time is attributed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Own {
+enum SelfTimeOwner {
     /// The span's service.
     Service,
     /// No service: the call was in transit or queued.
     Gap,
     /// An external system that sends no spans.
-    Outside,
+    External,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> TraceAnalyzer<'a> {
     /// Decodes the spans of one trace and prepares them for analysis.
     ///
     /// # Errors
     /// [`Error::Internal`] if a stored span is not valid OTLP.
     pub fn new(records: &'a [SpanRecord]) -> Result<Self, Error> {
-        let Spans { all: mut spans, heads, texts, links, epoch_ns } = Spans::read(records)?;
-        let mut tree = Tree::new(&mut spans, &heads);
-        let mut clocks = Clocks::default();
+        let DecodedSpans { all: mut spans, heads, strings, links, epoch_ns } =
+            DecodedSpans::from_records(records)?;
+        let mut tree = SpanTree::new(&mut spans, &heads);
+        let mut offsets = ClockOffsets::default();
         if spans.len() > records.len() {
-            clocks = clocks::clocks(&spans, &tree);
+            offsets = clocks::estimate_offsets(&spans, &tree);
             let mut aligned = spans.clone();
-            clocks::align(&mut aligned, &tree, &clocks);
-            tree = tree.with_lost_placed(&aligned);
+            clocks::correct_skew(&mut aligned, &tree, &offsets);
+            tree = tree.with_lost_spans_attached(&aligned);
         }
-        clocks::align(&mut spans, &tree, &clocks);
-        let bonds = waits::bonds(&spans, &tree);
+        clocks::correct_skew(&mut spans, &tree, &offsets);
+        let relations = waits::classify_spans(&spans, &tree);
         let start_ns = spans.iter().map(|span| span.start_ns).min().unwrap_or(0);
-        let own_ns = Vec::new();
-        let mut reading = Self { records, spans, texts, links, epoch_ns, start_ns, tree, bonds, own_ns };
-        reading.own_ns = own_time::own_times(&reading);
-        Ok(reading)
+        let self_times_ns = Vec::new();
+        let mut analyzer =
+            Self { records, spans, strings, links, epoch_ns, start_ns, tree, relations, self_times_ns };
+        analyzer.self_times_ns = own_time::compute_self_times(&analyzer);
+        Ok(analyzer)
     }
 
-    fn id(&self, span: u32) -> String {
+    fn span_id_hex(&self, span: u32) -> String {
         hex::encode(self.spans[span as usize].id)
     }
 
     /// Returns the children that `span` waits for.
-    fn waited_for(&self, span: u32) -> impl Iterator<Item = u32> + '_ {
+    fn awaited_children(&self, span: u32) -> impl Iterator<Item = u32> + '_ {
         let children = self.tree.children(span).iter().copied();
-        children.filter(|child| self.bonds[*child as usize].is_waited_for())
+        children.filter(|child| self.relations[*child as usize].is_awaited())
     }
 
     /// Returns the first child of `call` that runs on the called side.
-    fn other_side(&self, call: u32) -> Option<&Span> {
+    fn find_callee(&self, call: u32) -> Option<&AnalyzedSpan> {
         let caller = &self.spans[call as usize];
         let children = self.tree.children(call).iter().map(|child| &self.spans[*child as usize]);
         children.into_iter().find(|child| child.is_called_by(caller))
     }
 
-    fn owner(&self, span: u32) -> Own {
+    fn self_time_owner(&self, span: u32) -> SelfTimeOwner {
         let caller = &self.spans[span as usize];
         match caller.kind {
-            Kind::Client if self.other_side(span).is_some_and(|called| !called.is_lost) => Own::Gap,
-            Kind::Client | Kind::Producer => Own::Outside,
-            _ => Own::Service,
+            Kind::Client if self.find_callee(span).is_some_and(|callee| !callee.is_lost) => {
+                SelfTimeOwner::Gap
+            }
+            Kind::Client | Kind::Producer => SelfTimeOwner::External,
+            _ => SelfTimeOwner::Service,
         }
     }
 }

@@ -28,46 +28,46 @@ use axum::routing::{get, post};
 
 use crate::state::Proxy;
 
-pub use context::{Origin, RequestContext};
-pub use fallback::{missing, not_found};
+pub use context::{GrafanaOrigin, RequestContext};
+pub use fallback::{not_found, not_found_response};
 pub use rules::RuleRoutes;
 
 /// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki and Tempo APIs do, without
 /// running a query.
 #[doc(hidden)]
-pub fn read_parameters(context: &RequestContext) {
-    jaeger::read_parameters(context);
-    loki::read_parameters(context);
-    tempo::read_parameters(context);
+pub fn fuzz_parameters(context: &RequestContext) {
+    jaeger::fuzz_parameters(context);
+    loki::fuzz_parameters(context);
+    tempo::parse_parameters(context);
 }
 
 impl Proxy {
     /// Returns all routes, with compression and panic handling. The caller's fallback gets unknown paths
     /// outside the proxy's prefixes, and can respond with [`not_found`].
     pub fn router(&self) -> Router {
-        router(self, None)
+        build_router(self, None)
     }
 
     /// Like [`Proxy::router`], but with the rules API, for a process that evaluates rules.
-    pub fn router_with(&self, rules: RuleRoutes) -> Router {
-        router(self, Some(rules))
+    pub fn router_with_rules(&self, rules: RuleRoutes) -> Router {
+        build_router(self, Some(rules))
     }
 }
 
-fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
+fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
     let routes = Router::new()
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
-        .route("/api/v1/traces/{id}/analysis", get(analysis::analysis))
-        .route("/api/v1/traces/pin", post(pin::pin).put(pin::pin))
+        .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
+        .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
         .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())
         .nest("/loki", loki::routes(rules.as_ref()))
         .merge(ui::routes())
         .with_state(proxy.clone())
-        .method_not_allowed_fallback(fallback::wrong_method);
-    let routes = serving::around(
+        .method_not_allowed_fallback(fallback::method_not_allowed);
+    let routes = serving::with_middleware(
         routes,
         proxy.scheduler().clone(),
         proxy.config().cors().layer(),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_fragment::QueryLimits;
-use tricord_http_server::Cors;
-use tricord_model::{ByteSize, HumanDuration, Retention, RetentionSettings};
-use tricord_proxy_engine::{Error, Settings};
+use tricord_http_server::CorsPolicy;
+use tricord_model::{ByteSize, HumanDuration, RetentionPolicy, RetentionSettings};
+use tricord_proxy_engine::{EngineSettings, Error};
 
 /// Settings of the query proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -95,16 +95,16 @@ impl Config {
     /// # Errors
     /// [`Error::BadData`] with a message that names the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
-        self.cors().check().map_err(Error::BadData)?;
+        self.cors().validate().map_err(Error::BadData)?;
         self.engine_settings().map(|_| ())
     }
 
-    pub(crate) fn cors(&self) -> Cors<'_> {
-        Cors { origins: &self.cors_origins, credentials: false }
+    pub(crate) fn cors(&self) -> CorsPolicy<'_> {
+        CorsPolicy { origins: &self.cors_origins, credentials: false }
     }
 
     /// Validates the settings that the engine uses, and converts them.
-    pub(crate) fn engine_settings(&self) -> Result<Settings, Error> {
+    pub(crate) fn engine_settings(&self) -> Result<EngineSettings, Error> {
         for (name, duration) in [
             ("query_timeout", self.query_timeout),
             ("lookback_delta", self.lookback_delta),
@@ -112,7 +112,7 @@ impl Config {
         ] {
             if duration.is_zero() {
                 return Err(Error::BadData(format!(
-                    "setting {name} is 0: give a duration such as 30s or 5m"
+                    "setting {name} must not be 0; use a duration such as 30s or 5m"
                 )));
             }
         }
@@ -120,9 +120,9 @@ impl Config {
             let text = "settings max_concurrent_queries and max_fragments_in_flight must be at least 1";
             return Err(Error::BadData(text.to_owned()));
         }
-        let retention = Retention::read(self.retention, &self.retention_classes)
-            .map_err(|why| Error::BadData(format!("setting {why}")))?;
-        Ok(Settings {
+        let retention = RetentionPolicy::from_settings(self.retention, &self.retention_classes)
+            .map_err(|reason| Error::BadData(format!("setting {reason}")))?;
+        Ok(EngineSettings {
             max_concurrent_queries: self.max_concurrent_queries,
             max_queued_queries: self.max_queued_queries,
             query_timeout: self.query_timeout.into(),
@@ -160,12 +160,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_mistakes_are_named() {
+    fn defaults_are_valid_and_errors_name_the_setting() {
         let settings = Config::default().engine_settings().unwrap();
         assert_eq!(settings.horizon_ms(&Tenant::default(), 2_592_000_005), 5);
         let keep_all = Config { retention: HumanDuration::ZERO, ..Config::default() };
         assert_eq!(keep_all.engine_settings().unwrap().horizon_ms(&Tenant::default(), 5), i64::MIN);
-        let wrong = Config { lookback_delta: HumanDuration::ZERO, ..Config::default() };
-        assert!(wrong.engine_settings().unwrap_err().to_string().contains("lookback_delta"));
+        let invalid = Config { lookback_delta: HumanDuration::ZERO, ..Config::default() };
+        assert!(invalid.engine_settings().unwrap_err().to_string().contains("lookback_delta"));
     }
 }

@@ -22,11 +22,11 @@ mod state;
 mod status;
 mod stored_spans;
 
-pub use api::{RuleRoutes, missing, not_found};
+pub use api::{RuleRoutes, not_found, not_found_response};
 pub use config::Config;
 #[doc(hidden)]
 pub use remote_read::is_read_request;
-pub use state::{Deps, Proxy};
+pub use state::{Proxy, ProxyDeps};
 
 #[cfg(test)]
 mod tests;

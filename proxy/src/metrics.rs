@@ -15,22 +15,22 @@ pub(crate) struct QueryLabels {
     pub(crate) outcome: &'static str,
 }
 
-pub(crate) struct Metrics {
+pub(crate) struct ProxyMetrics {
     pub(crate) queries: Family<QueryLabels, Counter>,
     pub(crate) query_seconds: Histogram,
     pub(crate) panics: Counter,
 }
 
-impl Metrics {
+impl ProxyMetrics {
     pub(crate) fn new(registry: &tricord_runtime::Metrics) -> Self {
         Self {
-            queries: registry.family("tricord_proxy_queries_total", "Queries answered, by kind and outcome"),
+            queries: registry.family("tricord_proxy_queries_total", "Completed queries, by kind and outcome"),
             query_seconds: registry.register(
                 "tricord_proxy_query_seconds",
-                "Time from a query's arrival to its answer",
+                "Query latency, from the arrival of the request until the result is ready",
                 latency_histogram,
             ),
-            panics: registry.counter("tricord_proxy_panics_total", "Panics caught while answering"),
+            panics: registry.counter("tricord_proxy_panics_total", "Panics caught while handling requests"),
         }
     }
 }

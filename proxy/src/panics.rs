@@ -9,14 +9,14 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures::FutureExt;
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
-use tricord_http_server::panic_text;
+use tricord_http_server::panic_message;
 use tricord_proxy_engine::Error;
 
 /// Logs and counts a panic, and returns the error for the client.
 pub(crate) fn record_panic(panic: &(dyn Any + Send), panics: &Counter) -> Error {
     panics.inc();
-    let text = panic_text(panic);
-    tracing::error!(panic = text, "a request panicked: this is a bug");
+    let text = panic_message(panic);
+    tracing::error!(panic = text, "a request panicked; this is a bug");
     Error::Internal(format!("unexpected error: {text}"))
 }
 
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_in_a_task_is_counted() {
+    async fn counts_panic_in_task() {
         let panics: Counter = Counter::default();
         guard_task(async {}, panics.clone()).await;
         assert_eq!(panics.get(), 0);

@@ -16,27 +16,27 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
-use tricord_model::{Labels, Points, with_regex_budget};
+use tricord_model::{Labels, SeriesPoints, with_regex_budget};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::series_reader::SeriesReader;
-use tricord_proxy_engine::{Error, Tenants};
+use tricord_proxy_engine::{Error, TenantSet};
 
-use crate::outgoing::{self, TURN_ENDS_AFTER};
+use crate::outgoing::{self, PERMIT_RELEASE_DELAY};
 use crate::panics::guard_task;
 use crate::state::Proxy;
-use frames::Frames;
-use wire::{Selection, pb};
+use frames::FrameEncoder;
+use wire::{ReadSelection, pb};
 
 /// Maximum size of a request after decompression.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// Maximum number of queries per request.
 const MAX_QUERIES: usize = 256;
 /// Maximum number of frame batches that are buffered for a slow client.
-const BATCHES_AHEAD: usize = 1;
+const MAX_QUEUED_BATCHES: usize = 1;
 
 /// The response type that was negotiated with the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ResponseFormat {
     /// One message with all samples.
     Samples,
     /// A stream of frames with chunks.
@@ -46,10 +46,10 @@ pub(crate) enum Form {
 /// A decoded and validated request.
 #[derive(Debug)]
 pub(crate) struct ReadRequest {
-    tenants: Tenants,
-    selections: Vec<Selection>,
+    tenants: TenantSet,
+    selections: Vec<ReadSelection>,
     /// The first supported response type that the client accepts.
-    pub(crate) form: Form,
+    pub(crate) format: ResponseFormat,
 }
 
 impl ReadRequest {
@@ -57,31 +57,32 @@ impl ReadRequest {
     ///
     /// # Errors
     /// [`Error::BadData`] if the body is malformed, exceeds a limit, or accepts no supported response type.
-    pub(crate) fn decode(tenants: Tenants, body: &[u8]) -> Result<Self, Error> {
-        let bad = |what: &str, why: &dyn std::fmt::Display| {
-            Error::BadData(format!("cannot read the remote read request: {what}: {why}"))
+    pub(crate) fn decode(tenants: TenantSet, body: &[u8]) -> Result<Self, Error> {
+        let invalid = |stage: &str, reason: &dyn std::fmt::Display| {
+            Error::BadData(format!("invalid remote read request: {stage}: {reason}"))
         };
-        let size = snap::raw::decompress_len(body).map_err(|error| bad("snappy", &error))?;
+        let size = snap::raw::decompress_len(body).map_err(|error| invalid("snappy", &error))?;
         if size > MAX_REQUEST_BYTES {
-            let text = format!("it inflates to {size} bytes, more than {MAX_REQUEST_BYTES}");
-            return Err(bad("snappy", &text));
+            let text = format!("decompressed size of {size} bytes exceeds the limit of {MAX_REQUEST_BYTES}");
+            return Err(invalid("snappy", &text));
         }
         let bytes = snap::raw::Decoder::new().decompress_vec(body);
-        let bytes = bytes.map_err(|error| bad("snappy", &error))?;
-        let request = pb::ReadRequest::decode(bytes.as_slice()).map_err(|error| bad("protobuf", &error))?;
+        let bytes = bytes.map_err(|error| invalid("snappy", &error))?;
+        let request =
+            pb::ReadRequest::decode(bytes.as_slice()).map_err(|error| invalid("protobuf", &error))?;
         if request.queries.len() > MAX_QUERIES {
             let text = format!(
-                "{} queries, more than {MAX_QUERIES}: ask in several requests",
+                "{} queries exceed the limit of {MAX_QUERIES}; split them into several requests",
                 request.queries.len()
             );
-            return Err(bad("queries", &text));
+            return Err(invalid("queries", &text));
         }
-        let form = form(&request.accepted_response_types)?;
+        let format = negotiate_format(&request.accepted_response_types)?;
         let selections = with_regex_budget(|| {
-            request.queries.into_iter().map(Selection::of).collect::<Result<Vec<_>, _>>()
+            request.queries.into_iter().map(ReadSelection::from_proto).collect::<Result<Vec<_>, _>>()
         });
-        let selections = selections.map_err(|error| bad("matchers", &error))??;
-        Ok(Self { tenants, selections, form })
+        let selections = selections.map_err(|error| invalid("matchers", &error))??;
+        Ok(Self { tenants, selections, format })
     }
 }
 
@@ -89,17 +90,17 @@ impl ReadRequest {
 #[doc(hidden)]
 #[must_use]
 pub fn is_read_request(body: &[u8]) -> bool {
-    ReadRequest::decode(Tenants::default(), body).is_ok()
+    ReadRequest::decode(TenantSet::default(), body).is_ok()
 }
 
 /// Selects the first supported type in `accepted`. An empty list means `SAMPLES`.
-fn form(accepted: &[i32]) -> Result<Form, Error> {
+fn negotiate_format(accepted: &[i32]) -> Result<ResponseFormat, Error> {
     use pb::read_request::ResponseType;
-    let known = accepted.iter().find_map(|kind| ResponseType::try_from(*kind).ok());
-    match known {
-        Some(ResponseType::StreamedXorChunks) => Ok(Form::Chunks),
-        Some(ResponseType::Samples) => Ok(Form::Samples),
-        None if accepted.is_empty() => Ok(Form::Samples),
+    let supported = accepted.iter().find_map(|kind| ResponseType::try_from(*kind).ok());
+    match supported {
+        Some(ResponseType::StreamedXorChunks) => Ok(ResponseFormat::Chunks),
+        Some(ResponseType::Samples) => Ok(ResponseFormat::Samples),
+        None if accepted.is_empty() => Ok(ResponseFormat::Samples),
         None => Err(Error::BadData(format!(
             "none of the accepted response types {accepted:?} is supported: accept SAMPLES (0) or \
              STREAMED_XOR_CHUNKS (1)"
@@ -108,16 +109,16 @@ fn form(accepted: &[i32]) -> Result<Form, Error> {
 }
 
 /// A request in progress. Dropping it cancels its fragments on the data nodes.
-struct Reading {
+struct RemoteReadSession {
     proxy: Proxy,
     reader: SeriesReader,
-    selections: std::iter::Enumerate<std::vec::IntoIter<Selection>>,
+    selections: std::iter::Enumerate<std::vec::IntoIter<ReadSelection>>,
     started: Instant,
     /// The memory reserved for the current query's series.
-    series: QueryResources,
+    series_memory: QueryResources,
 }
 
-impl Reading {
+impl RemoteReadSession {
     async fn start(proxy: &Proxy, request: ReadRequest) -> Result<Self, Error> {
         let started = Instant::now();
         let reader = SeriesReader::start(proxy.engine(), request.tenants).await?;
@@ -126,27 +127,27 @@ impl Reading {
             reader,
             selections: request.selections.into_iter().enumerate(),
             started,
-            series: QueryResources::default(),
+            series_memory: QueryResources::default(),
         })
     }
 
     /// Runs the next query. Returns its index in the request and its series sorted by labels, or `None` after
     /// the last query.
-    async fn next(&mut self) -> Result<Option<(usize, Vec<(Labels, Points)>)>, Error> {
-        self.series = QueryResources::default();
-        let Some((at, selection)) = self.selections.next() else { return Ok(None) };
+    async fn read_next_query(&mut self) -> Result<Option<(usize, Vec<(Labels, SeriesPoints)>)>, Error> {
+        self.series_memory = QueryResources::default();
+        let Some((query_index, selection)) = self.selections.next() else { return Ok(None) };
         if selection.is_empty() {
-            return Ok(Some((at, vec![])));
+            return Ok(Some((query_index, vec![])));
         }
-        let (series, held) =
+        let (series, resources) =
             self.reader.read(self.proxy.engine(), selection.query, selection.series_only).await?;
-        self.series = held;
-        Ok(Some((at, series)))
+        self.series_memory = resources;
+        Ok(Some((query_index, series)))
     }
 
-    fn count(&self, result: Result<(), &Error>) {
+    fn record_outcome(&self, result: Result<(), &Error>) {
         let outcome = result.map_or_else(|error| error.kind().as_str(), |()| "ok");
-        self.proxy.count("read", outcome, self.started);
+        self.proxy.record_query("read", outcome, self.started);
     }
 }
 
@@ -154,90 +155,90 @@ impl Reading {
 ///
 /// # Errors
 /// Fails like any other query, and with [`Error::Unavailable`] if a shard has no live replica.
-pub(crate) async fn samples(proxy: &Proxy, request: ReadRequest) -> Result<Body, Error> {
-    let mut reading = Reading::start(proxy, request).await?;
-    let result = all_samples(&mut reading).await;
-    reading.count(result.as_ref().map(|_| ()));
-    outgoing::body(outgoing::whole(result?), reading.reader.held)
+pub(crate) async fn samples_body(proxy: &Proxy, request: ReadRequest) -> Result<Body, Error> {
+    let mut session = RemoteReadSession::start(proxy, request).await?;
+    let result = encode_all_samples(&mut session).await;
+    session.record_outcome(result.as_ref().map(|_| ()));
+    outgoing::build_body(outgoing::bytes_writer(result?), session.reader.resources)
 }
 
-async fn all_samples(reading: &mut Reading) -> Result<Vec<u8>, Error> {
-    let memory = reading.proxy.engine().memory().clone();
-    let max_bytes = reading.proxy.config().max_partial_bytes.as_u64();
-    let mut answer = Vec::new();
-    while let Some((_, series)) = reading.next().await? {
+async fn encode_all_samples(session: &mut RemoteReadSession) -> Result<Vec<u8>, Error> {
+    let memory = session.proxy.engine().memory().clone();
+    let max_bytes = session.proxy.config().max_partial_bytes.as_u64();
+    let mut response = Vec::new();
+    while let Some((_, series)) = session.read_next_query().await? {
         let encoded = tricord_runtime::blocking(move || {
-            samples::append_result(series, &mut answer);
-            answer
+            samples::append_result(series, &mut response);
+            response
         });
-        answer = encoded.await;
-        if answer.len() as u64 > max_bytes {
+        response = encoded.await;
+        if response.len() as u64 > max_bytes {
             return Err(Error::Execution(format!(
-                "the answer has more than {max_bytes} bytes: ask for fewer series or a shorter range, accept \
-                 STREAMED_XOR_CHUNKS, or raise the proxy's max_partial_bytes"
+                "remote read response exceeds the limit of {max_bytes} bytes; request fewer series or a \
+                 shorter range, accept STREAMED_XOR_CHUNKS, or raise the proxy's max_partial_bytes"
             )));
         }
-        reading.reader.held.resize(answer.len() as u64, &memory)?;
+        session.reader.resources.resize(response.len() as u64, &memory)?;
     }
-    let compressed = tricord_runtime::blocking(move || snap::raw::Encoder::new().compress_vec(&answer));
+    let compressed = tricord_runtime::blocking(move || snap::raw::Encoder::new().compress_vec(&response));
     let compressed = compressed.await.map_err(|error| Error::Internal(format!("snappy: {error}")))?;
-    reading.reader.held.resize(compressed.len() as u64, &memory)?;
+    session.reader.resources.resize(compressed.len() as u64, &memory)?;
     Ok(compressed)
 }
 
 /// Runs a request with the response type `STREAMED_XOR_CHUNKS` and returns the body as a stream.
 ///
 /// # Errors
-/// Fails like [`samples`] if the first query fails. A later error aborts the stream.
-pub(crate) async fn chunks(
+/// Fails like [`samples_body`] if the first query fails. A later error aborts the stream.
+pub(crate) async fn stream_chunks(
     proxy: &Proxy,
     request: ReadRequest,
 ) -> Result<impl Stream<Item = Result<Bytes, Error>> + use<>, Error> {
-    let mut reading = Reading::start(proxy, request).await?;
-    let first = match reading.next().await {
+    let mut session = RemoteReadSession::start(proxy, request).await?;
+    let first = match session.read_next_query().await {
         Ok(first) => first,
         Err(error) => {
-            reading.count(Err(&error));
+            session.record_outcome(Err(&error));
             return Err(error);
         }
     };
-    let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     let sending = async move {
         let result = tokio::select! {
-            result = send_all(&mut reading, first, &sender) => result,
+            result = send_all(&mut session, first, &sender) => result,
             // The client disconnected. Dropping the other future cancels the running query.
-            () = sender.closed() => Err(gone()),
+            () = sender.closed() => Err(client_disconnected()),
         };
-        reading.count(result.as_ref().copied());
+        session.record_outcome(result.as_ref().copied());
         if let Err(error) = result {
-            tracing::debug!(%error, "a remote read broke off");
+            tracing::debug!(%error, "remote read aborted");
             // The client may have disconnected.
             let _ = sender.try_send(Err(error));
             return;
         }
         // Release the permit before waiting for a slow client to read the last batch.
-        let patience = reading.proxy.settings().query_timeout;
-        drop(reading);
-        let _ = tokio::time::timeout(patience, sender.send(Ok(Bytes::new()))).await;
+        let timeout = session.proxy.settings().query_timeout;
+        drop(session);
+        let _ = tokio::time::timeout(timeout, sender.send(Ok(Bytes::new()))).await;
     };
     tokio::spawn(guard_task(sending, proxy.metrics().panics.clone()));
-    Ok(body(receiver))
+    Ok(receiver_stream(receiver))
 }
 
-fn gone() -> Error {
-    Error::Canceled("the reader has gone".to_owned())
+fn client_disconnected() -> Error {
+    Error::Canceled("client disconnected".to_owned())
 }
 
 async fn send_all(
-    reading: &mut Reading,
-    first: Option<(usize, Vec<(Labels, Points)>)>,
+    session: &mut RemoteReadSession,
+    first: Option<(usize, Vec<(Labels, SeriesPoints)>)>,
     sender: &mpsc::Sender<Result<Bytes, Error>>,
 ) -> Result<(), Error> {
-    let patience = reading.proxy.settings().query_timeout;
+    let timeout = session.proxy.settings().query_timeout;
     let mut next = first;
-    while let Some((at, series)) = next {
-        let mut frames = Frames::new(at, series);
-        let turn_ends = tokio::time::Instant::now() + TURN_ENDS_AFTER;
+    while let Some((query_index, series)) = next {
+        let mut frames = FrameEncoder::new(query_index, series);
+        let release_permit_at = tokio::time::Instant::now() + PERMIT_RELEASE_DELAY;
         loop {
             let encoding = tricord_runtime::blocking(move || {
                 let batch = frames.next_batch();
@@ -247,32 +248,38 @@ async fn send_all(
             frames = rest;
             let Some(batch) = batch else { break };
             let mut sending = pin!(sender.send(Ok(batch.into())));
-            let mut sent = tokio::time::timeout_at(turn_ends, &mut sending).await;
+            let mut sent = tokio::time::timeout_at(release_permit_at, &mut sending).await;
             if sent.is_err() {
-                reading.reader.held.release_permit();
-                sent = tokio::time::timeout(patience, sending).await;
+                session.reader.resources.release_permit();
+                sent = tokio::time::timeout(timeout, sending).await;
             }
             match sent {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(gone()),
-                Err(_) => return Err(Error::Timeout("the reader is too slow".to_owned())),
+                Ok(Err(_)) => return Err(client_disconnected()),
+                Err(_) => {
+                    return Err(Error::Timeout(
+                        "write timeout: the remote read client is reading too slowly".to_owned(),
+                    ));
+                }
             }
         }
-        next = reading.next().await?;
+        next = session.read_next_query().await?;
     }
     Ok(())
 }
 
 /// Yields batches until the empty batch that marks the end. Without that marker, the stream ends with an
 /// error, so that the client cannot mistake a truncated response for a complete one.
-fn body(receiver: mpsc::Receiver<Result<Bytes, Error>>) -> impl Stream<Item = Result<Bytes, Error>> {
+fn receiver_stream(
+    receiver: mpsc::Receiver<Result<Bytes, Error>>,
+) -> impl Stream<Item = Result<Bytes, Error>> {
     futures::stream::unfold(Some(receiver), |receiver| async {
         let mut receiver = receiver?;
         match receiver.recv().await {
-            Some(Ok(piece)) if piece.is_empty() => None,
-            Some(Ok(piece)) => Some((Ok(piece), Some(receiver))),
+            Some(Ok(batch)) if batch.is_empty() => None,
+            Some(Ok(batch)) => Some((Ok(batch), Some(receiver))),
             Some(Err(error)) => Some((Err(error), None)),
-            None => Some((Err(Error::Internal("the remote read broke off".to_owned())), None)),
+            None => Some((Err(Error::Internal("remote read ended unexpectedly".to_owned())), None)),
         }
     })
 }
@@ -283,28 +290,30 @@ mod tests {
     use crate::http_status::HttpStatus;
 
     #[test]
-    fn the_first_known_kind_of_answer_is_taken() {
-        assert_eq!(form(&[]).unwrap(), Form::Samples);
-        assert_eq!(form(&[9, 1, 0]).unwrap(), Form::Chunks);
-        assert_eq!(form(&[0, 1]).unwrap(), Form::Samples);
-        assert!(form(&[9]).unwrap_err().to_string().contains("[9]"));
+    fn selects_first_supported_response_type() {
+        assert_eq!(negotiate_format(&[]).unwrap(), ResponseFormat::Samples);
+        assert_eq!(negotiate_format(&[9, 1, 0]).unwrap(), ResponseFormat::Chunks);
+        assert_eq!(negotiate_format(&[0, 1]).unwrap(), ResponseFormat::Samples);
+        assert!(negotiate_format(&[9]).unwrap_err().to_string().contains("[9]"));
     }
 
     #[test]
-    fn bodies_are_checked_before_they_are_inflated() {
-        let refused = |body: &[u8]| {
-            let error = ReadRequest::decode(Tenants::default(), body).unwrap_err();
+    fn rejects_malformed_and_oversized_requests() {
+        let rejection = |body: &[u8]| {
+            let error = ReadRequest::decode(TenantSet::default(), body).unwrap_err();
             assert_eq!(error.kind().status(), 400);
             error.to_string()
         };
-        assert!(refused(b"").contains("snappy"));
+        assert!(rejection(b"").contains("snappy"));
         // The header claims a decompressed size of 4 GiB minus one byte.
-        assert!(refused(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]).contains("inflates to 4294967295 bytes"));
+        assert!(
+            rejection(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]).contains("decompressed size of 4294967295 bytes")
+        );
         let snappy = |bytes: &[u8]| snap::raw::Encoder::new().compress_vec(bytes).unwrap();
-        assert!(refused(&snappy(b"\x0a\xff")).contains("protobuf"));
+        assert!(rejection(&snappy(b"\x0a\xff")).contains("protobuf"));
         let many = pb::ReadRequest { queries: vec![pb::Query::default(); 257], ..Default::default() };
-        assert!(refused(&snappy(&many.encode_to_vec())).contains("257 queries"));
-        let none = ReadRequest::decode(Tenants::default(), &snappy(b"")).unwrap();
-        assert_eq!((none.selections.len(), none.form), (0, Form::Samples));
+        assert!(rejection(&snappy(&many.encode_to_vec())).contains("257 queries"));
+        let empty = ReadRequest::decode(TenantSet::default(), &snappy(b"")).unwrap();
+        assert_eq!((empty.selections.len(), empty.format), (0, ResponseFormat::Samples));
     }
 }

@@ -9,8 +9,8 @@ mod result;
 mod stamps;
 mod value;
 
-pub use explain::{Explained, ExplainedParts, explain_parts, explain_text};
-pub use json::{Envelope, error_envelope, write_string};
+pub use explain::{ExplainOutput, SubplanExplainOutput, render_promql_plan, render_subplans};
+pub use json::{SuccessEnvelope, error_envelope, write_string};
 pub(crate) use result::write_point;
 pub use result::{ResultShape, ResultWriter, write_result};
 pub(crate) use value::write_pairs;

@@ -4,13 +4,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tricord_metadata_client::Cluster;
-use tricord_proxy_engine::scatter::Scatter;
-use tricord_proxy_engine::{Engine, Error, Settings};
+use tricord_metadata_client::ClusterHandle;
+use tricord_proxy_engine::scatter::ScatterExecutor;
+use tricord_proxy_engine::{Engine, EngineSettings, Error};
 
 use crate::config::Config;
-use crate::metrics::{Metrics, QueryLabels};
-use crate::status::ClusterStatus;
+use crate::metrics::{ProxyMetrics, QueryLabels};
+use crate::status::ClusterStatusCache;
 
 /// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission
 /// queue.
@@ -18,9 +18,9 @@ const MAX_TAILS: usize = 1000;
 
 /// The process-wide services on which the proxy depends.
 #[derive(Clone)]
-pub struct Deps {
+pub struct ProxyDeps {
     /// The shard map and the data node clients.
-    pub cluster: Cluster,
+    pub cluster: ClusterHandle,
     /// The registry for the proxy's metrics.
     pub metrics: tricord_runtime::Metrics,
     /// The process's memory budget, of which queries and their results may use a share.
@@ -31,13 +31,13 @@ pub struct Deps {
 
 /// The query proxy. Clones share their state.
 #[derive(Clone)]
-pub struct Proxy(Arc<Inner>);
+pub struct Proxy(Arc<ProxyState>);
 
-struct Inner {
+struct ProxyState {
     engine: Engine,
     config: Config,
-    metrics: Metrics,
-    status: ClusterStatus,
+    metrics: ProxyMetrics,
+    status: ClusterStatusCache,
     started_ms: i64,
     /// One permit per client that tails logs.
     tails: Arc<Semaphore>,
@@ -52,15 +52,15 @@ impl Proxy {
     ///
     /// # Errors
     /// [`Error::BadData`] if a setting is invalid.
-    pub fn new(config: Config, deps: Deps) -> Result<Self, Error> {
+    pub fn new(config: Config, deps: ProxyDeps) -> Result<Self, Error> {
         let engine =
             Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(ProxyState {
             scheduler: deps.scheduler,
             engine,
             config,
-            metrics: Metrics::new(&deps.metrics),
-            status: ClusterStatus::new(deps.cluster),
+            metrics: ProxyMetrics::new(&deps.metrics),
+            status: ClusterStatusCache::new(deps.cluster),
             started_ms: tricord_runtime::now_ms(),
             tails: Arc::new(Semaphore::new(MAX_TAILS)),
             replay_check: OnceLock::new(),
@@ -92,11 +92,11 @@ impl Proxy {
 
     /// Returns the component that sends fragments to data nodes.
     #[must_use]
-    pub fn scatter(&self) -> &Scatter {
+    pub fn scatter(&self) -> &ScatterExecutor {
         self.engine().scatter()
     }
 
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub(crate) fn metrics(&self) -> &ProxyMetrics {
         &self.0.metrics
     }
 
@@ -106,7 +106,7 @@ impl Proxy {
         &self.0.engine
     }
 
-    pub(crate) fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &EngineSettings {
         self.engine().settings()
     }
 
@@ -124,7 +124,7 @@ impl Proxy {
     }
 
     /// Returns the cache of the cluster status that the metadata group reports.
-    pub(crate) fn cluster_status(&self) -> &ClusterStatus {
+    pub(crate) fn cluster_status(&self) -> &ClusterStatusCache {
         &self.0.status
     }
 
@@ -138,13 +138,13 @@ impl Proxy {
     /// [`Error::Overloaded`] if [`MAX_TAILS`] clients are already tailing.
     pub(crate) fn acquire_tail_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.0.tails.clone().try_acquire_owned().map_err(|_| Error::Overloaded {
-            message: format!("{MAX_TAILS} clients follow logs already: come back later"),
+            message: format!("too many live tail clients (limit {MAX_TAILS}); retry later"),
             retry_after: Duration::from_secs(10),
         })
     }
 
     /// Records the outcome and duration of a query that ends now.
-    pub(crate) fn count(&self, kind: &'static str, outcome: &'static str, started: Instant) {
+    pub(crate) fn record_query(&self, kind: &'static str, outcome: &'static str, started: Instant) {
         self.metrics().queries.get_or_create(&QueryLabels { kind, outcome }).inc();
         self.metrics().query_seconds.observe(started.elapsed().as_secs_f64());
     }

@@ -7,32 +7,32 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_proxy_engine::Error;
 use tricord_view::ClusterView;
 
 /// How long a result is reused, counted from the start of its call.
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 /// Timeout of a call to the metadata service.
-const LIMIT: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Answer = Result<Bytes, Error>;
+type StatusResult = Result<Bytes, Error>;
 
 /// A call to the metadata service. The channel holds `None` until the call completes.
-struct Call {
-    began: Instant,
-    answer: watch::Receiver<Option<Answer>>,
+struct StatusCall {
+    started: Instant,
+    receiver: watch::Receiver<Option<StatusResult>>,
 }
 
 /// Cache of the status that the metadata service reports. Clones share the cache.
 #[derive(Clone)]
-pub(crate) struct ClusterStatus {
-    cluster: Cluster,
-    latest: Arc<Mutex<Option<Call>>>,
+pub(crate) struct ClusterStatusCache {
+    cluster: ClusterHandle,
+    latest: Arc<Mutex<Option<StatusCall>>>,
 }
 
-impl ClusterStatus {
-    pub(crate) fn new(cluster: Cluster) -> Self {
+impl ClusterStatusCache {
+    pub(crate) fn new(cluster: ClusterHandle) -> Self {
         Self { cluster, latest: Arc::default() }
     }
 
@@ -40,38 +40,40 @@ impl ClusterStatus {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
-    pub(crate) async fn view(&self) -> Answer {
-        let mut answer = self.call(Instant::now());
-        let stopping = |_| Error::Unavailable("tricord stops".to_owned());
-        let known = answer.wait_for(Option::is_some).await.map_err(stopping)?;
-        known.clone().unwrap_or_else(|| Err(Error::Internal("no answer and no error".to_owned())))
+    pub(crate) async fn view(&self) -> StatusResult {
+        let mut receiver = self.join_or_start_call(Instant::now());
+        let stopping = |_| Error::Unavailable("tricord is shutting down".to_owned());
+        let result = receiver.wait_for(Option::is_some).await.map_err(stopping)?;
+        result.clone().unwrap_or_else(|| {
+            Err(Error::Internal("cluster status call completed without a result".to_owned()))
+        })
     }
 
     /// Joins the latest call if it is in flight or still fresh, and starts a new one otherwise. The call runs
     /// in its own task, so a client that disconnects repeatedly cannot cause additional calls.
-    fn call(&self, now: Instant) -> watch::Receiver<Option<Answer>> {
+    fn join_or_start_call(&self, now: Instant) -> watch::Receiver<Option<StatusResult>> {
         let mut latest = self.latest.lock();
         if let Some(call) = latest.as_ref() {
-            let ended = call.answer.borrow().is_some() || call.answer.has_changed().is_err();
-            if !ended || now.saturating_duration_since(call.began) < FRESH {
-                return call.answer.clone();
+            let is_finished = call.receiver.borrow().is_some() || call.receiver.has_changed().is_err();
+            if !is_finished || now.saturating_duration_since(call.started) < CACHE_TTL {
+                return call.receiver.clone();
             }
         }
-        let (sender, answer) = watch::channel(None);
+        let (sender, receiver) = watch::channel(None);
         let cluster = self.cluster.clone();
         tokio::spawn(async move {
             // All receivers may have been dropped.
-            let _ = sender.send(Some(ask(&cluster).await));
+            let _ = sender.send(Some(fetch_status(&cluster).await));
         });
-        *latest = Some(Call { began: now, answer: answer.clone() });
-        answer
+        *latest = Some(StatusCall { started: now, receiver: receiver.clone() });
+        receiver
     }
 }
 
-async fn ask(cluster: &Cluster) -> Answer {
-    let status = cluster.status(LIMIT).await.map_err(|error| {
+async fn fetch_status(cluster: &ClusterHandle) -> StatusResult {
+    let status = cluster.status(STATUS_TIMEOUT).await.map_err(|error| {
         Error::Unavailable(format!(
-            "no metadata leader answered, so the state is not known: {}",
+            "cannot get the cluster status from the metadata leader: {}",
             error.message
         ))
     })?;

@@ -33,28 +33,30 @@ pub(crate) struct ScopeGroup {
 /// Groups spans by resource and then by scope, in the order of each group's first span. Does not copy or
 /// decode messages.
 #[must_use]
-pub(crate) fn grouped(records: &[SpanRecord]) -> Vec<ResourceGroup> {
+pub(crate) fn group_spans(records: &[SpanRecord]) -> Vec<ResourceGroup> {
     let mut out: Vec<ResourceGroup> = Vec::new();
     let mut resources: HashMap<(&Bytes, &str), usize, RandomState> = HashMap::default();
     let mut scopes: HashMap<(usize, &Bytes, &str), usize, RandomState> = HashMap::default();
     for record in records {
-        let at = *resources.entry((&record.resource, &record.resource_schema_url)).or_insert_with(|| {
-            let (resource, schema_url) = (record.resource.clone(), record.resource_schema_url.clone());
-            out.push(ResourceGroup { resource, schema_url, scopes: vec![] });
-            out.len() - 1
-        });
-        let of_resource = &mut out[at].scopes;
-        let scope_at = *scopes.entry((at, &record.scope, &record.scope_schema_url)).or_insert_with(|| {
-            let (scope, schema_url) = (record.scope.clone(), record.scope_schema_url.clone());
-            of_resource.push(ScopeGroup { scope, schema_url, spans: vec![] });
-            of_resource.len() - 1
-        });
-        of_resource[scope_at].spans.push(record.span.clone());
+        let resource_index =
+            *resources.entry((&record.resource, &record.resource_schema_url)).or_insert_with(|| {
+                let (resource, schema_url) = (record.resource.clone(), record.resource_schema_url.clone());
+                out.push(ResourceGroup { resource, schema_url, scopes: vec![] });
+                out.len() - 1
+            });
+        let resource_scopes = &mut out[resource_index].scopes;
+        let scope_index =
+            *scopes.entry((resource_index, &record.scope, &record.scope_schema_url)).or_insert_with(|| {
+                let (scope, schema_url) = (record.scope.clone(), record.scope_schema_url.clone());
+                resource_scopes.push(ScopeGroup { scope, schema_url, spans: vec![] });
+                resource_scopes.len() - 1
+            });
+        resource_scopes[scope_index].spans.push(record.span.clone());
     }
     out
 }
 
-/// As [`grouped`], but decodes the messages, which takes many times more memory for a large trace.
+/// As [`group_spans`], but decodes the messages, which takes many times more memory for a large trace.
 ///
 /// # Errors
 /// [`Error::Internal`] if a stored message is not valid OTLP.
@@ -76,7 +78,7 @@ pub(crate) fn resource_spans(
         let scope_spans = group.scopes.into_iter().map(scope_spans).collect::<Result<_, _>>()?;
         Ok(ResourceSpans { resource, scope_spans, schema_url: group.schema_url })
     };
-    grouped(records).into_iter().map(resource_spans).collect()
+    group_spans(records).into_iter().map(resource_spans).collect()
 }
 
 /// Decodes a stored message.
@@ -84,7 +86,7 @@ pub(crate) fn resource_spans(
 /// # Errors
 /// [`Error::Internal`] if `bytes` is not a valid OTLP message.
 pub(crate) fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, Error> {
-    M::decode(bytes.clone()).map_err(|error| Error::Internal(format!("a stored span is malformed: {error}")))
+    M::decode(bytes.clone()).map_err(|error| Error::Internal(format!("malformed stored span: {error}")))
 }
 
 #[cfg(test)]
@@ -93,7 +95,7 @@ mod tests {
     use opentelemetry_proto::tonic::trace::v1::Span;
     use tricord_fragment::{Partial, PartialBody};
     use tricord_model::TraceId;
-    use tricord_proxy_engine::merge::trace::spans;
+    use tricord_proxy_engine::merge::trace::merge_spans;
 
     use super::*;
 
@@ -116,17 +118,17 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_united_and_grouped() {
+    fn merges_deduplicates_and_groups_spans() {
         let partials = vec![
-            Partial::of(PartialBody::Spans(vec![record(2, 20, "a"), record(1, 10, "b")])),
+            Partial::new(PartialBody::Spans(vec![record(2, 20, "a"), record(1, 10, "b")])),
             // Exact duplicates are dropped. A span with the same ID but different content is kept.
-            Partial::of(PartialBody::Spans(vec![record(1, 10, "b"), record(1, 30, "b")])),
+            Partial::new(PartialBody::Spans(vec![record(1, 10, "b"), record(1, 30, "b")])),
         ];
-        let all = spans(partials).unwrap();
+        let all = merge_spans(partials).unwrap();
         assert_eq!(all.iter().map(|span| span.start_ns).collect::<Vec<_>>(), [10, 20, 30]);
         let grouped = resource_spans(&all).unwrap();
         let counts: Vec<_> = grouped.iter().map(|group| group.scope_spans[0].spans.len()).collect();
         assert_eq!(counts, [2, 1]);
-        assert!(spans(vec![Partial::of(PartialBody::Names(vec![]))]).is_err());
+        assert!(merge_spans(vec![Partial::new(PartialBody::Names(vec![]))]).is_err());
     }
 }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_model::{ByteSize, HumanDuration, LogRetention, Retention, RetentionSettings};
-use tricord_replication::Timing;
+use tricord_model::{ByteSize, HumanDuration, LogRetention, RetentionPolicy, RetentionSettings};
+use tricord_replication::ReplicationTiming;
 
 use crate::error::Error;
 use crate::span_metrics::SpanMetricsConfig;
-use tricord_storage::logs::read_rule;
+use tricord_storage::logs::parse_retention_selector;
 use tricord_storage::{FsyncMode, StoreConfig};
 
 /// A shorter lease would expire between two responses from a busy follower.
@@ -89,7 +89,7 @@ pub enum Fsync {
 
 impl Default for Config {
     fn default() -> Self {
-        let timing = Timing::default();
+        let timing = ReplicationTiming::default();
         Self {
             data_dir: PathBuf::from("./tricord-data"),
             retention: HumanDuration::from_days(30),
@@ -121,10 +121,12 @@ impl Config {
     ///
     /// # Errors
     /// [`Error::Config`] if a retention setting is invalid.
-    pub fn retention(&self) -> Result<Retention, Error> {
-        let retention = Retention::read(self.retention, &self.retention_classes).map_err(Error::Config)?;
+    pub fn retention(&self) -> Result<RetentionPolicy, Error> {
+        let retention =
+            RetentionPolicy::from_settings(self.retention, &self.retention_classes).map_err(Error::Config)?;
         for LogRetention { selector, .. } in retention.log_rules() {
-            read_rule(selector).map_err(|why| Error::Config(format!("retention_logs, {selector}: {why}")))?;
+            parse_retention_selector(selector)
+                .map_err(|reason| Error::Config(format!("retention_logs, {selector}: {reason}")))?;
         }
         Ok(retention)
     }
@@ -142,18 +144,18 @@ impl Config {
     ///
     /// # Errors
     /// [`Error::Config`] for the first invalid setting.
-    pub fn check(&self) -> Result<(), Error> {
+    pub fn validate(&self) -> Result<(), Error> {
         self.retention()?;
         self.timing()?;
         self.span_metrics.check()?;
         if self.max_concurrent_writes == 0 || self.max_concurrent_queries == 0 {
-            let text = "max_concurrent_writes and max_concurrent_queries must be at least 1: with 0 nothing would run";
-            return Err(Error::Config(text.to_owned()));
+            let message = "max_concurrent_writes and max_concurrent_queries must be at least 1";
+            return Err(Error::Config(message.to_owned()));
         }
         Ok(())
     }
 
-    pub(crate) fn store(&self) -> Result<StoreConfig, Error> {
+    pub(crate) fn store_config(&self) -> Result<StoreConfig, Error> {
         let block_cache_bytes = match self.block_cache_bytes.as_u64() {
             0 => (tricord_runtime::machine_memory_bytes() / 16).clamp(16 << 20, 4 << 30),
             bytes => bytes,
@@ -172,27 +174,27 @@ impl Config {
             block_cache_bytes: usize::try_from(block_cache_bytes).unwrap_or(usize::MAX),
             read_cache_bytes: usize::try_from(read_cache_bytes).unwrap_or(usize::MAX),
             segment_bytes: self.log_segment_bytes.as_u64().max(1024),
-            keep_segments: self.log_keep_segments,
+            max_retained_segments: self.log_keep_segments,
             hash_seed: rand::random(),
             count_spans: self.span_metrics.enabled,
             ..StoreConfig::new(self.data_dir.join("store"))
         })
     }
 
-    pub(crate) fn timing(&self) -> Result<Timing, Error> {
+    pub(crate) fn timing(&self) -> Result<ReplicationTiming, Error> {
         let (lease, grace) = (self.lease, self.grace);
         if grace <= lease || lease < MIN_LEASE {
-            let text = format!(
+            let message = format!(
                 "grace ({grace}) must be longer than lease ({lease}), which must be at least {MIN_LEASE}"
             );
-            return Err(Error::Config(text));
+            return Err(Error::Config(message));
         }
-        Ok(Timing {
+        Ok(ReplicationTiming {
             lease_ms: lease.as_millis(),
             grace_ms: grace.as_millis(),
-            heartbeat_every_ms: (lease.as_millis() / 8).max(10),
+            heartbeat_interval_ms: (lease.as_millis() / 8).max(10),
             follower_timeout_ms: self.follower_timeout.as_millis(),
-            ..Timing::default()
+            ..ReplicationTiming::default()
         })
     }
 }
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grace_shorter_than_the_lease_is_refused() {
+    fn rejects_grace_shorter_than_lease() {
         let config = Config { lease: HumanDuration::from_secs(3), ..Config::default() };
         assert!(config.timing().is_err());
     }

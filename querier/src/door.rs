@@ -8,36 +8,36 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use tricord_metadata_client::Identity;
+use tricord_metadata_client::NodeIdentity;
 use tricord_model::ShardId;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
-use crate::replica::{Claim, read_map};
+use crate::replica::{RecoveryClaim, read_map};
 use crate::service::store_status;
 use tricord_storage::Store;
 
 /// A data node service that can accept connections before the node has started. Once opened, it forwards all
 /// calls to the node. Clones share their state.
 #[derive(Clone, Default)]
-pub struct Door(Arc<Inner>);
+pub struct StartupGate(Arc<GateState>);
 
 #[derive(Default)]
-struct Inner {
-    waiting: OnceLock<Waiting>,
+struct GateState {
+    unregistered: OnceLock<UnregisteredNode>,
     node: OnceLock<Arc<dyn DataNode>>,
 }
 
 /// A node that has opened its store but has not registered with the metadata service yet.
-pub(crate) struct Waiting {
+pub(crate) struct UnregisteredNode {
     store: Arc<Store>,
     /// The directory that contains the node's identity.
     dir: PathBuf,
-    since: Instant,
-    claim: Claim,
+    started_at: Instant,
+    claim: RecoveryClaim,
 }
 
-impl Door {
+impl StartupGate {
     /// Returns the service that other roles call.
     #[must_use]
     pub fn service(&self) -> Arc<dyn DataNode> {
@@ -45,10 +45,11 @@ impl Door {
     }
 
     /// Starts serving status requests from `store`. All other calls fail until the gate is opened.
-    pub(crate) fn wait(&self, store: Arc<Store>, dir: PathBuf) {
-        let waiting = Waiting { store, dir, since: Instant::now(), claim: Claim::default() };
+    pub(crate) fn set_unregistered(&self, store: Arc<Store>, dir: PathBuf) {
+        let unregistered =
+            UnregisteredNode { store, dir, started_at: Instant::now(), claim: RecoveryClaim::default() };
         // A gate belongs to one node, so this is set only once.
-        let _ = self.0.waiting.set(waiting);
+        let _ = self.0.unregistered.set(unregistered);
     }
 
     /// Forwards all further calls to `node`.
@@ -57,39 +58,40 @@ impl Door {
     }
 }
 
-impl Inner {
+impl GateState {
     fn node(&self) -> Result<&Arc<dyn DataNode>, Error> {
         let starting = || Error::new(ErrorKind::Unavailable, "this data node is starting");
         self.node.get().ok_or_else(starting)
     }
 }
 
-impl Waiting {
+impl UnregisteredNode {
     fn status(&self, request: &pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
-        self.claim.take(&request.claim)?;
-        let identity = Identity::load(&self.dir).map_err(Error::internal)?.unwrap_or_else(Identity::mint);
-        let status_of = |shard: ShardId| pb::ReplicaStatus {
+        self.claim.acquire(&request.claim)?;
+        let identity =
+            NodeIdentity::load(&self.dir).map_err(Error::internal)?.unwrap_or_else(NodeIdentity::generate);
+        let replica_status = |shard: ShardId| pb::ReplicaStatus {
             shard: shard.0,
             epoch: self.store.stored_epoch(shard).0,
             state: "starting".to_owned(),
             durable_seq: self.store.position(shard).seq.0,
             committed_seq: self.store.committed(shard).0,
-            series: self.store.series_in(shard),
+            series: self.store.series_count(shard),
             ..Default::default()
         };
         Ok(pb::NodeStatusResponse {
             node: identity.node_id.0,
-            replicas: self.store.shards().into_iter().map(status_of).collect(),
+            replicas: self.store.shards().into_iter().map(replica_status).collect(),
             cluster_id: identity.cluster_id,
             map: read_map(&self.dir).into(),
-            map_age_ms: u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX),
+            map_age_ms: u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
             ..store_status(&self.store)
         })
     }
 }
 
 #[async_trait::async_trait]
-impl DataNode for Inner {
+impl DataNode for GateState {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
         self.node()?.write(request).await
     }
@@ -137,8 +139,8 @@ impl DataNode for Inner {
     }
 
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
-        match (self.node.get(), self.waiting.get()) {
-            (None, Some(waiting)) => waiting.status(&request),
+        match (self.node.get(), self.unregistered.get()) {
+            (None, Some(unregistered)) => unregistered.status(&request),
             _ => self.node()?.status(request).await,
         }
     }

@@ -29,11 +29,11 @@ pub(crate) use trace::sample;
 
 /// Returns the error for a result that exceeds `limit` bytes.
 fn too_many_bytes(limit: u64) -> Error {
-    let text = format!(
-        "the query's result passes {limit} bytes on one data node: aggregate more, ask for a shorter range or a \
-         longer step, or raise the proxy's max_partial_bytes"
+    let message = format!(
+        "query result exceeds the limit of {limit} bytes on one data node; aggregate more, use a \
+         shorter range or a longer step, or raise the proxy's max_partial_bytes"
     );
-    Error::new(ErrorKind::Limit, text)
+    Error::new(ErrorKind::Limit, message)
 }
 
 /// Returns the error for an invalid request.

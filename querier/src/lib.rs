@@ -29,9 +29,9 @@ mod write;
 
 pub use check::check;
 pub use config::{Config, Fsync};
-pub use door::Door;
+pub use door::StartupGate;
 pub use error::Error;
-pub use node::{Deps, Querier, run, start, start_behind};
+pub use node::{Querier, QuerierDeps, run, start, start_with_gate};
 pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};
-pub use tricord_storage::{CheckProgress, CheckReport, Finding, Looked};
+pub use tricord_storage::{CheckFinding, CheckProgress, CheckReport, CheckStats};

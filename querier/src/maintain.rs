@@ -12,136 +12,132 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel}
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tricord_runtime::{MemoryBudget, Throttle, now_ms};
+use tricord_runtime::{ByteThrottle, MemoryBudget, now_ms};
 
 use crate::error::Error;
-use crate::metrics::Metrics;
-use tricord_storage::{self as storage, Progress, Store};
+use crate::metrics::QuerierMetrics;
+use tricord_storage::{self as storage, ReplayProgress, Store};
 
-const EVERY: Duration = Duration::from_secs(2);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between checks for due compactions. A window ends every 30 minutes.
-const MERGE_EVERY: Duration = Duration::from_secs(60);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between cleanups of deleted and expired data. Most windows are not rewritten more often than this
 /// anyway.
-const CLEAN_EVERY_MS: i64 = 86_400_000;
+const CLEANUP_INTERVAL_MS: i64 = 86_400_000;
 /// Delay of the daily cleanup after midnight UTC. By then the previous day's windows are compacted and need
 /// not be cleaned individually.
-const CLEAN_AFTER_MS: i64 = 2 * 3_600_000;
+const CLEANUP_DELAY_MS: i64 = 2 * 3_600_000;
 
 /// Interval between progress messages during a WAL replay.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a callback that logs the WAL replay progress at most once per [`PROGRESS_LOG_INTERVAL`].
-pub(crate) fn tell_progress() -> impl Fn(Progress) {
-    let last = Cell::new(Instant::now());
-    move |Progress { done_bytes, total_bytes }| {
-        if last.get().elapsed() >= PROGRESS_EVERY {
-            last.set(Instant::now());
+pub(crate) fn replay_progress_logger() -> impl Fn(ReplayProgress) {
+    let last_logged = Cell::new(Instant::now());
+    move |ReplayProgress { done_bytes, total_bytes }| {
+        if last_logged.get().elapsed() >= PROGRESS_LOG_INTERVAL {
+            last_logged.set(Instant::now());
             let percent = done_bytes * 100 / total_bytes.max(1);
-            tracing::info!(percent, done = done_bytes, total = total_bytes, "replaying the log");
+            tracing::info!(percent, done = done_bytes, total = total_bytes, "replaying the WAL");
         }
     }
 }
 
 /// Replays the shards that no request has needed yet. Returns early if the thread is stopped.
 fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -> Result<(), storage::Error> {
-    let tell = tell_progress();
+    let log_progress = replay_progress_logger();
     store.replay(&|progress| {
-        tell(progress);
+        log_progress(progress);
         // Requests are served during the replay, so keep the memory budget up to date.
         memory.set_held(store.memory());
         matches!(stopped.try_recv(), Err(TryRecvError::Empty))
     })?;
     if store.is_replayed() {
-        tracing::info!("the log is replayed");
+        tracing::info!("WAL replay finished");
     }
     Ok(())
 }
 
 /// Handle to the running maintenance threads.
-pub(crate) struct Maintenance {
+pub(crate) struct MaintenanceThreads {
     stop: Vec<Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Maintenance {
+impl MaintenanceThreads {
     pub(crate) fn start(
         store: Arc<Store>,
         memory: MemoryBudget,
-        metrics: Metrics,
-        merge_bytes_per_s: u64,
+        metrics: QuerierMetrics,
+        compaction_bytes_per_s: u64,
     ) -> Result<Self, Error> {
-        let mut started = Self { stop: Vec::new(), threads: Vec::new() };
-        let (kept, failures) = (Arc::clone(&store), metrics.clone());
-        started.warm(Arc::clone(&store))?;
-        started.spawn("store-maintenance", move |stopped| {
-            if let Err(error) = finish_replay(&kept, &memory, stopped) {
-                failures.maintenance_failures.inc();
-                tracing::error!(%error, "shards could not be read, and are fenced: restart to try again");
+        let mut maintenance = Self { stop: Vec::new(), threads: Vec::new() };
+        let (maintained_store, failure_metrics) = (Arc::clone(&store), metrics.clone());
+        maintenance.spawn_warmup(Arc::clone(&store))?;
+        maintenance.spawn("store-maintenance", move |stopped| {
+            if let Err(error) = finish_replay(&maintained_store, &memory, stopped) {
+                failure_metrics.maintenance_failures.inc();
+                tracing::error!(%error, "WAL replay failed and the affected shards are fenced; restart to retry");
             }
-            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(EVERY) {
-                if let Err(error) = kept.maintain(now_ms()) {
-                    failures.maintenance_failures.inc();
+            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(MAINTENANCE_INTERVAL) {
+                if let Err(error) = maintained_store.maintain(now_ms()) {
+                    failure_metrics.maintenance_failures.inc();
                     tracing::error!(%error, "store maintenance failed");
                 }
-                memory.set_held(kept.memory());
+                memory.set_held(maintained_store.memory());
             }
         })?;
-        started.spawn("store-merge", move |stopped| {
-            let throttle = Throttle::new(merge_bytes_per_s);
+        maintenance.spawn("store-merge", move |stopped| {
+            let throttle = ByteThrottle::new(compaction_bytes_per_s);
             let pace = |bytes: u64| {
-                let wait = throttle.take(Instant::now(), usize::try_from(bytes).unwrap_or(usize::MAX));
+                let wait = throttle.reserve(Instant::now(), usize::try_from(bytes).unwrap_or(usize::MAX));
                 matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout))
             };
-            let failed = |error: storage::Error, what: &str| {
+            let report_failure = |error: storage::Error, message: &str| {
                 if !matches!(error, storage::Error::Cancelled) {
                     metrics.maintenance_failures.inc();
-                    tracing::error!(%error, "{what}");
+                    tracing::error!(%error, "{message}");
                 }
             };
-            let mut cleaned = None;
-            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(MERGE_EVERY) {
+            let mut last_cleanup_day = None;
+            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(COMPACTION_INTERVAL) {
                 if !store.is_replayed() {
                     continue;
                 }
                 match store.merge(now_ms(), false, &pace) {
                     Ok(report) if report.windows > 0 => {
-                        tracing::info!(windows = report.windows, bytes = report.bytes, "windows are merged");
+                        tracing::info!(windows = report.windows, bytes = report.bytes, "compacted windows");
                     }
                     Ok(_) => {}
-                    Err(error) => failed(error, "windows could not be merged"),
+                    Err(error) => report_failure(error, "cannot compact windows"),
                 }
-                let day = now_ms().saturating_sub(CLEAN_AFTER_MS).div_euclid(CLEAN_EVERY_MS);
+                let day = now_ms().saturating_sub(CLEANUP_DELAY_MS).div_euclid(CLEANUP_INTERVAL_MS);
                 // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
-                if cleaned == Some(day) && !store.has_left_out() {
+                if last_cleanup_day == Some(day) && !store.has_pending_sampling() {
                     continue;
                 }
                 match store.clean(now_ms(), &pace) {
                     Ok(report) => {
-                        cleaned = Some(day);
+                        last_cleanup_day = Some(day);
                         if report.windows > 0 {
                             let (windows, bytes) = (report.windows, report.bytes);
-                            tracing::info!(
-                                windows,
-                                bytes,
-                                "what was deleted or is past is removed from disk"
-                            );
+                            tracing::info!(windows, bytes, "removed deleted and expired data from disk");
                         }
                     }
-                    Err(error) => failed(error, "what was deleted or is past could not be removed from disk"),
+                    Err(error) => report_failure(error, "cannot remove deleted and expired data from disk"),
                 }
             }
         })?;
-        Ok(started)
+        Ok(maintenance)
     }
 
     /// Spawns a thread that loads the newest indexes once.
-    fn warm(&mut self, store: Arc<Store>) -> Result<(), Error> {
+    fn spawn_warmup(&mut self, store: Arc<Store>) -> Result<(), Error> {
         self.spawn("store-warm", move |stopped| {
             let started = Instant::now();
-            match store.warm(&|| matches!(stopped.try_recv(), Err(TryRecvError::Empty))) {
-                Ok(bytes) => tracing::debug!(bytes, took = ?started.elapsed(), "the newest indexes are read"),
-                Err(error) => tracing::warn!(%error, "the newest indexes could not be read"),
+            match store.warm_cache(&|| matches!(stopped.try_recv(), Err(TryRecvError::Empty))) {
+                Ok(bytes) => tracing::debug!(bytes, took = ?started.elapsed(), "loaded the newest indexes"),
+                Err(error) => tracing::warn!(%error, "cannot load the newest indexes"),
             }
         })
     }
@@ -149,8 +145,8 @@ impl Maintenance {
     fn spawn(&mut self, name: &str, body: impl FnOnce(&Receiver<()>) + Send + 'static) -> Result<(), Error> {
         let (stop, stopped) = channel();
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&stopped));
-        let failed = |error| Error::Io(format!("cannot start the maintenance thread: {error}"));
-        self.threads.push(thread.map_err(failed)?);
+        let spawn_error = |error| Error::Io(format!("cannot start the maintenance thread: {error}"));
+        self.threads.push(thread.map_err(spawn_error)?);
         self.stop.push(stop);
         Ok(())
     }
@@ -161,7 +157,7 @@ impl Maintenance {
         drop(self.stop);
         for thread in self.threads {
             if thread.join().is_err() {
-                tracing::error!("a maintenance thread had panicked");
+                tracing::error!("a maintenance thread panicked");
             }
         }
     }

@@ -17,33 +17,33 @@ use tricord_wire::Error;
 
 use tricord_storage::{ClassStats, Store};
 
-type Labels = Vec<(String, String)>;
+type MetricLabels = Vec<(String, String)>;
 
 /// The data node's metrics. Clones share the same values.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) writes: Family<Labels, Counter>,
+pub(crate) struct QuerierMetrics {
+    pub(crate) writes: Family<MetricLabels, Counter>,
     pub(crate) write_seconds: Histogram,
     pub(crate) write_bytes: Histogram,
     pub(crate) samples: Counter,
     pub(crate) spans: Counter,
     pub(crate) logs: Counter,
-    pub(crate) rejected: Family<Labels, Counter>,
-    pub(crate) queries: Family<Labels, Counter>,
+    pub(crate) rejected: Family<MetricLabels, Counter>,
+    pub(crate) queries: Family<MetricLabels, Counter>,
     pub(crate) cancelled: Counter,
     pub(crate) query_seconds: Histogram,
     pub(crate) partial_bytes: Histogram,
     pub(crate) maintenance_failures: Counter,
     pub(crate) spans_over_limit: Counter,
-    sampled_traces: Family<Labels, Counter>,
-    sampled_bytes: Family<Labels, Counter>,
-    messages: Family<Labels, Counter>,
+    sampled_traces: Family<MetricLabels, Counter>,
+    sampled_bytes: Family<MetricLabels, Counter>,
+    messages: Family<MetricLabels, Counter>,
     message_seconds: Histogram,
-    proposals: Family<Labels, Counter>,
+    proposals: Family<MetricLabels, Counter>,
     pub(crate) lost_heartbeats: Counter,
     pub(crate) stale_epochs: Counter,
-    pub(crate) cuts: Counter,
-    pub(crate) renewed: Counter,
+    pub(crate) truncations: Counter,
+    pub(crate) resyncs: Counter,
     pub(crate) snapshots_sent: Counter,
     pub(crate) snapshots_installed: Counter,
     pub(crate) snapshot_bytes: Counter,
@@ -54,25 +54,26 @@ pub(crate) struct Metrics {
     pub(crate) disk_free: Gauge,
     pub(crate) disk_total: Gauge,
     /// Reported only for the tenants with the most series.
-    pub(crate) tenant_series: Family<Labels, Gauge>,
+    pub(crate) tenant_series: Family<MetricLabels, Gauge>,
 }
 
-impl Metrics {
+impl QuerierMetrics {
     /// Creates and registers the metrics.
     pub(crate) fn new(metrics: &tricord_runtime::Metrics) -> Self {
         Self {
             disk_free: metrics
-                .gauge("tricord_querier_disk_free_bytes", "Free space of the file system with the data"),
+                .gauge("tricord_querier_disk_free_bytes", "Free space on the data directory's file system"),
             disk_total: metrics
-                .gauge("tricord_querier_disk_total_bytes", "Size of the file system with the data"),
+                .gauge("tricord_querier_disk_total_bytes", "Size of the data directory's file system"),
             tenant_series: metrics.family(
                 "tricord_querier_tenant_series",
-                "Series in use by tenant, over the shards that this node leads; of the thousand tenants with most",
+                "Active series by tenant in the shards for which this node is primary, for the 1,000 \
+                 tenants with the most series",
             ),
             writes: metrics.family("tricord_querier_writes", "Writes to shards, by outcome"),
             write_seconds: metrics.histogram(
                 "tricord_querier_write_seconds",
-                "Time from a write request to its answer",
+                "Latency of write requests",
                 &LATENCY_BUCKETS,
             ),
             write_bytes: metrics.histogram(
@@ -83,111 +84,121 @@ impl Metrics {
             samples: metrics.counter("tricord_querier_samples", "Samples and histograms accepted"),
             spans: metrics.counter("tricord_querier_spans", "Spans accepted"),
             logs: metrics.counter("tricord_querier_log_records", "Log records accepted"),
-            rejected: metrics.family("tricord_querier_rejected", "Items refused for good, by kind"),
+            rejected: metrics.family("tricord_querier_rejected", "Items permanently rejected, by kind"),
             queries: metrics.family("tricord_querier_fragments", "Query fragments, by outcome"),
             cancelled: metrics.counter(
                 "tricord_querier_fragments_cancelled",
-                "Query fragments that stopped since nobody waits for them any more",
+                "Query fragments stopped because the caller canceled them",
             ),
             query_seconds: metrics.histogram(
                 "tricord_querier_fragment_seconds",
-                "Time to run a query fragment, waiting included",
+                "Time to run a query fragment, including queueing",
                 &LATENCY_BUCKETS,
             ),
             partial_bytes: metrics.histogram(
                 "tricord_querier_partial_bytes",
-                "Size of partials",
+                "Size of the partial results of query fragments",
                 &SIZE_BUCKETS,
             ),
             maintenance_failures: metrics
-                .counter("tricord_querier_maintenance_failures", "Rounds of store maintenance that failed"),
+                .counter("tricord_querier_maintenance_failures", "Failed store maintenance runs"),
             sampled_traces: metrics.family(
                 "tricord_querier_sampled_traces",
-                "Traces that rules for sampling have found once they were old, by rule and whether they were kept",
+                "Traces evaluated by sampling rules, by rule and whether they were kept",
             ),
             sampled_bytes: metrics.family(
                 "tricord_querier_sampled_trace_bytes",
-                "The same in bytes of their spans, as these were received",
+                "Received span bytes of the traces evaluated by sampling rules, by rule and whether \
+                 they were kept",
             ),
             spans_over_limit: metrics.counter(
                 "tricord_querier_span_metrics_over_limit",
-                "Spans and calls counted by service alone, as their tenant has too many sets of labels",
+                "Spans and calls counted only by service because the tenant exceeded its limit on label sets",
             ),
             messages: metrics
                 .family("tricord_replication_messages", "Messages to other replicas, by outcome"),
             message_seconds: metrics.histogram(
                 "tricord_replication_message_seconds",
-                "Time until another node has answered a message",
+                "Latency of replication messages to other nodes",
                 &LATENCY_BUCKETS,
             ),
-            proposals: metrics.family("tricord_replication_proposals", "Proposals to metadata, by outcome"),
+            proposals: metrics.family(
+                "tricord_replication_proposals",
+                "Shard configurations proposed to the metadata service, by outcome",
+            ),
             lost_heartbeats: metrics
-                .counter("tricord_replication_lost_beacons", "Lease heartbeats without an answer"),
-            stale_epochs: metrics
-                .counter("tricord_replication_stale_epochs", "Answers that named a newer epoch than ours"),
-            cuts: metrics.counter("tricord_replication_cuts", "Logs cut after a change of the primary"),
-            renewed: metrics.counter(
+                .counter("tricord_replication_lost_beacons", "Lease heartbeats that failed or timed out"),
+            stale_epochs: metrics.counter(
+                "tricord_replication_stale_epochs",
+                "Responses that reported a newer epoch than this node has",
+            ),
+            truncations: metrics
+                .counter("tricord_replication_cuts", "WAL truncations after a change of primary"),
+            resyncs: metrics.counter(
                 "tricord_replication_renewed",
-                "Damaged copies that were given up to be copied again from another replica",
+                "Corrupt or obsolete replicas that started a resync from another replica",
             ),
             snapshots_sent: metrics.counter("tricord_replication_snapshots_sent", "Snapshots sent"),
             snapshots_installed: metrics
                 .counter("tricord_replication_snapshots_installed", "Snapshots installed"),
             snapshot_bytes: metrics
-                .counter("tricord_replication_snapshot_bytes", "Bytes of snapshots sent to joiners"),
+                .counter("tricord_replication_snapshot_bytes", "Snapshot bytes sent to joining replicas"),
             snapshot_wait_ms: metrics.counter(
                 "tricord_replication_snapshot_wait_milliseconds",
-                "Time that snapshots, those for backups too, waited for snapshot_bytes_per_s",
+                "Time that snapshots and backups were throttled by snapshot_bytes_per_s",
             ),
-            backups: metrics.counter("tricord_backup_shards", "Copies of shards that were given for backups"),
-            backup_bytes: metrics
-                .counter("tricord_backup_bytes", "Bytes of shards that were sent for backups"),
+            backups: metrics.counter("tricord_backup_shards", "Shard snapshots sent for backups"),
+            backup_bytes: metrics.counter("tricord_backup_bytes", "Shard bytes sent for backups"),
             restored: metrics.counter("tricord_restored_shards", "Shards that were restored from a backup"),
         }
     }
 
     /// Records the traces and bytes that a sampling rule matched, each as `(total, kept)`.
-    pub(crate) fn sampled(&self, rule: &str, traces: (u64, u64), bytes: (u64, u64)) {
+    pub(crate) fn record_sampling(&self, rule: &str, traces: (u64, u64), bytes: (u64, u64)) {
         let labels = |outcome: &str| {
             vec![("rule".to_owned(), rule.to_owned()), ("outcome".to_owned(), outcome.to_owned())]
         };
-        for (of, (all, kept)) in [(&self.sampled_traces, traces), (&self.sampled_bytes, bytes)] {
-            of.get_or_create(&labels("kept")).inc_by(kept);
-            of.get_or_create(&labels("left_out")).inc_by(all - kept);
+        for (family, (total, kept)) in [(&self.sampled_traces, traces), (&self.sampled_bytes, bytes)] {
+            family.get_or_create(&labels("kept")).inc_by(kept);
+            family.get_or_create(&labels("left_out")).inc_by(total - kept);
         }
     }
 
     /// Counts one write to one shard.
-    pub(crate) fn write(&self, outcome: &str) {
+    pub(crate) fn record_write(&self, outcome: &str) {
         self.writes.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
     /// Counts one query fragment.
-    pub(crate) fn query(&self, outcome: &str) {
+    pub(crate) fn record_fragment(&self, outcome: &str) {
         self.queries.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
     /// Counts permanently rejected items.
-    pub(crate) fn reject(&self, kind: &str, count: u64) {
+    pub(crate) fn record_rejected(&self, kind: &str, count: u64) {
         if count > 0 {
             self.rejected.get_or_create(&vec![("kind".to_owned(), kind.to_owned())]).inc_by(count);
         }
     }
 
     /// Counts one configuration proposal.
-    pub(crate) fn proposals(&self, outcome: &str) {
+    pub(crate) fn record_proposal(&self, outcome: &str) {
         self.proposals.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
     /// Counts one replication message and records its latency.
-    pub(crate) fn replicated<T>(&self, took_ms: u64, answer: &Result<Result<T, Error>, Elapsed>) {
-        let outcome = match answer {
+    pub(crate) fn record_replication<T>(
+        &self,
+        elapsed_ms: u64,
+        response: &Result<Result<T, Error>, Elapsed>,
+    ) {
+        let outcome = match response {
             Ok(Ok(_)) => "answered",
             Ok(Err(_)) => "failed",
             Err(_) => "timeout",
         };
         self.messages.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
-        self.message_seconds.observe(took_ms as f64 / 1e3);
+        self.message_seconds.observe(elapsed_ms as f64 / 1e3);
     }
 }
 
@@ -205,30 +216,34 @@ impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let stats = self.0.stats();
         let gauges = [
-            ("tricord_querier_memory_bytes", "Memory of data not yet written out", stats.memory_bytes),
+            (
+                "tricord_querier_memory_bytes",
+                "Memory used by data that is not flushed yet",
+                stats.memory_bytes,
+            ),
             ("tricord_querier_scratch_bytes", "Recent samples in scratch files", stats.scratch_bytes),
             ("tricord_querier_series_in_memory", "Series in memory", stats.series),
-            ("tricord_querier_log_bytes", "Log on disk", stats.log_bytes),
+            ("tricord_querier_log_bytes", "Size of the WAL on disk", stats.wal_bytes),
             (
                 "tricord_querier_log_kept_bytes",
-                "Log that stays for replicas that lag alone",
-                stats.log_kept_bytes,
+                "WAL bytes retained only for lagging replicas",
+                stats.wal_retained_bytes,
             ),
-            ("tricord_querier_disk_bytes", "Sorted files on disk", stats.disk_bytes),
-            ("tricord_querier_merges_waiting", "Merges of windows that are due", stats.merges_waiting),
+            ("tricord_querier_disk_bytes", "Size of SST files on disk", stats.disk_bytes),
+            ("tricord_querier_merges_waiting", "Pending window compactions", stats.pending_compactions),
             (
                 "tricord_querier_damaged_windows",
-                "Windows of shards of which something is damaged or lost",
-                stats.damaged_windows,
+                "Shard windows with corrupt or missing data",
+                stats.corrupt_windows,
             ),
             (
                 "tricord_querier_damaged_shards",
-                "Shards with damaged windows, or damaged as a whole",
-                stats.damaged_shards,
+                "Shards that are entirely corrupt or have corrupt windows",
+                stats.corrupt_shards,
             ),
             (
                 "tricord_querier_tombstones",
-                "Deletes that may hide samples on disk, over all shards",
+                "Tombstones that may hide samples on disk, across all shards",
                 stats.tombstones,
             ),
         ];
@@ -241,24 +256,20 @@ impl Collector for StoreCollector {
             ("tricord_querier_stored_samples", "Samples applied, as primary or follower", stats.samples),
             (
                 "tricord_querier_duplicate_samples",
-                "Samples dropped for an earlier one of the same time",
+                "Samples dropped because the series already has a sample with the same timestamp",
                 stats.duplicate_samples,
             ),
             ("tricord_querier_stored_spans", "Spans applied, as primary or follower", stats.spans),
             ("tricord_querier_stored_log_records", "Log records applied, as primary or follower", stats.logs),
-            ("tricord_querier_log_entries", "Entries appended to the log", stats.log_entries),
-            ("tricord_querier_log_syncs", "Syncs of the log", stats.log_syncs),
-            ("tricord_querier_flushed_windows", "Windows written out", stats.flushed_windows),
-            (
-                "tricord_querier_merged_windows",
-                "Windows written by merging shorter ones",
-                stats.merged_windows,
-            ),
-            ("tricord_querier_merged_bytes", "Bytes of merged windows written", stats.merged_bytes),
+            ("tricord_querier_log_entries", "Entries appended to the WAL", stats.wal_entries),
+            ("tricord_querier_log_syncs", "WAL fsyncs", stats.wal_syncs),
+            ("tricord_querier_flushed_windows", "Windows flushed to disk", stats.flushed_windows),
+            ("tricord_querier_merged_windows", "Windows written by compaction", stats.compacted_windows),
+            ("tricord_querier_merged_bytes", "Bytes written by window compaction", stats.compacted_bytes),
             (
                 "tricord_querier_damage_found",
-                "Times that stored data turned out to be damaged",
-                stats.damage_found,
+                "Times that corruption was detected in stored data",
+                stats.corruptions_detected,
             ),
             (
                 "tricord_querier_deleted_samples",
@@ -275,30 +286,32 @@ impl Collector for StoreCollector {
 }
 
 /// Selects one statistic of a retention class.
-type OfClass = fn(&ClassStats) -> u64;
+type ClassStatFn = fn(&ClassStats) -> u64;
 
 /// Encodes the metrics of each retention class.
 fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-    let gauges: [(&str, &str, OfClass); 4] = [
-        ("tricord_querier_class_windows", "Windows on disk, of each shard apart, by retention class", |of| {
-            of.generations
-        }),
-        ("tricord_querier_class_samples", "Samples on disk, by retention class", |of| of.samples),
-        ("tricord_querier_class_spans", "Spans on disk, by retention class", |of| of.spans),
-        ("tricord_querier_class_log_records", "Log records on disk, by retention class", |of| of.logs),
+    let gauges: [(&str, &str, ClassStatFn); 4] = [
+        (
+            "tricord_querier_class_windows",
+            "Windows on disk, counted per shard, by retention class",
+            |class| class.generations,
+        ),
+        ("tricord_querier_class_samples", "Samples on disk, by retention class", |class| class.samples),
+        ("tricord_querier_class_spans", "Spans on disk, by retention class", |class| class.spans),
+        ("tricord_querier_class_log_records", "Log records on disk, by retention class", |class| class.logs),
     ];
     for (name, help, value) in gauges {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for of in classes {
-            let gauge = ConstGauge::new(i64::try_from(value(of)).unwrap_or(i64::MAX));
-            gauge.encode(family.encode_family(&[("class", of.name.as_str())])?)?;
+        for class in classes {
+            let gauge = ConstGauge::new(i64::try_from(value(class)).unwrap_or(i64::MAX));
+            gauge.encode(family.encode_family(&[("class", class.name.as_str())])?)?;
         }
     }
     let (name, help) =
-        ("tricord_querier_class_dropped_windows", "Windows dropped as they were past, by retention class");
+        ("tricord_querier_class_dropped_windows", "Expired windows dropped, by retention class");
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-    for of in classes {
-        ConstCounter::new(of.dropped).encode(family.encode_family(&[("class", of.name.as_str())])?)?;
+    for class in classes {
+        ConstCounter::new(class.dropped).encode(family.encode_family(&[("class", class.name.as_str())])?)?;
     }
     Ok(())
 }

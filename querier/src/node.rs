@@ -9,38 +9,40 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tricord_fragment::LocalNode;
-use tricord_http_server::Health;
-use tricord_metadata_client::{Cluster, Heartbeat, Identity, NodeAddress, ReplicaReport, Report};
+use tricord_http_server::HealthChecks;
+use tricord_metadata_client::{
+    ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity, ReplicaReport,
+};
 use tricord_model::HumanDuration;
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking};
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::config::Config;
-use crate::door::Door;
+use crate::door::StartupGate;
 use crate::error::Error;
 use crate::execution::FragmentExecutor;
-use crate::maintain::{Maintenance, tell_progress};
-use crate::metrics::{Metrics, StoreCollector};
-use crate::replica::{Parts, Replicas};
+use crate::maintain::{MaintenanceThreads, replay_progress_logger};
+use crate::metrics::{QuerierMetrics, StoreCollector};
+use crate::replica::{ReplicaDeps, ReplicaManager};
 use crate::sampling::{self, TraceRules};
-use crate::service::Service;
+use crate::service::QuerierService;
 use crate::span_metrics;
-use crate::write::Writer;
+use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 
 /// Timeout for registering with the metadata service at startup.
-const REGISTER_LIMIT: Duration = Duration::from_secs(120);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Time limit for flushing memtables at shutdown. Orchestrators wait two minutes before they kill the
 /// process. Unflushed data is replayed from the WAL at the next start.
-const FLUSH_AT_STOP: Duration = Duration::from_secs(60);
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the status report for the metadata service is rebuilt.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The dependencies that a data node gets from its process.
-pub struct Deps {
+pub struct QuerierDeps {
     /// Client for the metadata service.
-    pub cluster: Cluster,
+    pub cluster: ClusterHandle,
     /// The process-wide metrics registry.
     pub metrics: Registry,
     /// The process-wide memory budget.
@@ -48,7 +50,7 @@ pub struct Deps {
     /// The CPU scheduler that all roles in the process share.
     pub scheduler: FairScheduler,
     /// The readiness checks of the process. The data node adds the `shards` check.
-    pub health: Health,
+    pub health: HealthChecks,
     /// The address at which other nodes reach this node. Its role is that of the process: `querier` or `all`.
     pub address: NodeAddress,
     /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
@@ -57,11 +59,11 @@ pub struct Deps {
 
 /// A running data node.
 pub struct Querier {
-    service: Arc<Service>,
-    pub(crate) replicas: Arc<Replicas>,
-    identity: Identity,
-    heartbeat: Heartbeat,
-    maintenance: Maintenance,
+    service: Arc<QuerierService>,
+    pub(crate) replicas: Arc<ReplicaManager>,
+    identity: NodeIdentity,
+    heartbeat: HeartbeatHandle,
+    maintenance: MaintenanceThreads,
     draining: Arc<AtomicBool>,
     shutdown: Shutdown,
 }
@@ -75,8 +77,8 @@ pub struct Querier {
 /// # Errors
 /// Returns an [`Error`] if the data directory is locked, has a newer format or is corrupt, or if registration
 /// fails.
-pub async fn start(config: Config, deps: Deps, shutdown: Shutdown) -> Result<Querier, Error> {
-    start_behind(&Door::default(), config, deps, shutdown).await
+pub async fn start(config: Config, deps: QuerierDeps, shutdown: Shutdown) -> Result<Querier, Error> {
+    start_with_gate(&StartupGate::default(), config, deps, shutdown).await
 }
 
 /// Like [`start`], for a process whose port is already open. `gate` forwards requests to the node after it
@@ -84,30 +86,30 @@ pub async fn start(config: Config, deps: Deps, shutdown: Shutdown) -> Result<Que
 ///
 /// # Errors
 /// See [`start`].
-pub async fn start_behind(
-    door: &Door,
+pub async fn start_with_gate(
+    gate: &StartupGate,
     config: Config,
-    deps: Deps,
+    deps: QuerierDeps,
     shutdown: Shutdown,
 ) -> Result<Querier, Error> {
-    let metrics = Metrics::new(&deps.metrics);
+    let metrics = QuerierMetrics::new(&deps.metrics);
     let timing = config.timing()?;
     // In a cluster, replay the WAL before joining. Other replicas serve in the meantime, and their writes
     // would have to wait for this node if it joined earlier.
-    let store = open(&config, deps.is_single_process).await?;
+    let store = open_store(&config, deps.is_single_process).await?;
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)
-        .map_err(|error| Error::Io(format!("cannot make {}: {error}", dir.display())))?;
+        .map_err(|error| Error::Io(format!("cannot create directory {}: {error}", dir.display())))?;
     let address = NodeAddress { zone: config.zone.clone(), ..deps.address };
-    door.wait(store.clone(), dir.clone());
+    gate.set_unregistered(store.clone(), dir.clone());
     let identity =
-        deps.cluster.register(Some(&dir), &address, REGISTER_LIMIT).await.map_err(Error::Cluster)?;
+        deps.cluster.register(Some(&dir), &address, REGISTER_TIMEOUT).await.map_err(Error::Cluster)?;
     tracing::info!(node = identity.node_id.0, cluster = %identity.cluster_id, "data node registered");
     // Replication continues until the node is drained, which happens after the servers stop accepting
     // requests.
     let running = Shutdown::new();
-    let replicas = Replicas::start(Parts {
+    let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
         store: store.clone(),
@@ -119,7 +121,7 @@ pub async fn start_behind(
         shutdown: running.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
-    let writer = Writer::new(
+    let writer = ShardWriter::new(
         replicas.clone(),
         config.max_concurrent_writes,
         config.write_timeout.into(),
@@ -136,29 +138,30 @@ pub async fn start_behind(
         &deps.metrics,
         metrics.clone(),
     );
-    let service = Arc::new(Service {
+    let service = Arc::new(QuerierService {
         scheduler: deps.scheduler.clone(),
         replicas: replicas.clone(),
         writer,
         executor: Arc::new(executor),
         metrics: metrics.clone(),
         draining: draining.clone(),
-        rates: (TokenBuckets::default(), std::time::Instant::now()),
+        rate_limits: (TokenBuckets::default(), std::time::Instant::now()),
     });
-    door.open(service.clone());
-    let (forgetting, until) = (service.clone(), running.clone());
-    tokio::spawn(async move { forgetting.writer.keep_forgetting(until).await });
+    gate.open(service.clone());
+    let (cleanup_service, cleanup_shutdown) = (service.clone(), running.clone());
+    tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
     deps.cluster.set_local(identity.node_id, service.clone());
     if config.span_metrics.enabled {
         let (cluster, settings) = (deps.cluster.clone(), config.span_metrics.clone());
         tokio::spawn(span_metrics::run(service.clone(), cluster, settings, running.clone()));
     }
-    let latest = keep_reporting(replicas.clone(), config.data_dir.clone(), running.clone()).await;
+    let latest = spawn_reporter(replicas.clone(), config.data_dir.clone(), running.clone()).await;
     let report = move || latest.lock().clone();
     let heartbeat = deps.cluster.start_heartbeat(&identity, &address, report).map_err(Error::Cluster)?;
-    let checked = replicas.clone();
-    deps.health.check("shards", move || checked.ready());
-    let maintenance = Maintenance::start(store, deps.memory, metrics, config.merge_bytes_per_s.as_u64())?;
+    let health_replicas = replicas.clone();
+    deps.health.add_check("shards", move || health_replicas.check_ready());
+    let maintenance =
+        MaintenanceThreads::start(store, deps.memory, metrics, config.merge_bytes_per_s.as_u64())?;
     Ok(Querier { service, replicas, identity, heartbeat, maintenance, draining, shutdown: running })
 }
 
@@ -183,7 +186,7 @@ impl Querier {
 
     /// Returns the node's identity.
     #[must_use]
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &NodeIdentity {
         &self.identity
     }
 
@@ -191,14 +194,14 @@ impl Querier {
     ///
     /// # Errors
     /// Returns a description of why the node is not ready.
-    pub fn ready(&self) -> Result<(), String> {
-        self.replicas.ready()
+    pub fn check_ready(&self) -> Result<(), String> {
+        self.replicas.check_ready()
     }
 
     /// Starts sampling traces that are older than `sample_after`. `rules` may change while the node runs.
-    pub fn sample_traces(&self, rules: watch::Receiver<Arc<TraceRules>>, full_for: HumanDuration) {
-        let full_ms = i64::try_from(full_for.as_millis()).unwrap_or(i64::MAX);
-        tokio::spawn(sampling::run(self.service.clone(), rules, full_ms, self.shutdown.clone()));
+    pub fn sample_traces(&self, rules: watch::Receiver<Arc<TraceRules>>, sample_after: HumanDuration) {
+        let sample_after_ms = i64::try_from(sample_after.as_millis()).unwrap_or(i64::MAX);
+        tokio::spawn(sampling::run(self.service.clone(), rules, sample_after_ms, self.shutdown.clone()));
     }
 
     /// Drains the node: hands over its shards, stops the heartbeats to the metadata service, stops
@@ -216,7 +219,7 @@ impl Querier {
         let flushed = blocking(move || {
             maintenance.stop();
             let flushed = match store.is_replayed() {
-                true => store.flush_within(FLUSH_AT_STOP),
+                true => store.flush_within(SHUTDOWN_FLUSH_TIMEOUT),
                 // Shutdown must not wait for a long replay to finish.
                 false => Ok(FlushReport::default()),
             };
@@ -246,7 +249,12 @@ impl Querier {
 ///
 /// # Errors
 /// Returns the errors of [`start`], or [`Error::Io`] if the gRPC server fails.
-pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Shutdown) -> Result<(), Error> {
+pub async fn run(
+    config: Config,
+    listener: TcpListener,
+    deps: QuerierDeps,
+    shutdown: Shutdown,
+) -> Result<(), Error> {
     let querier = start(config, deps, shutdown.clone()).await?;
     let routes = tonic::service::Routes::new(DataNodeServer::service(querier.service()));
     let served =
@@ -258,12 +266,14 @@ pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Sh
 
 /// Opens the store. With `defer_replay`, the maintenance thread replays the WAL, and requests wait only for
 /// the shards that they need.
-async fn open(config: &Config, early: bool) -> Result<Arc<Store>, Error> {
-    let store = config.store()?;
+async fn open_store(config: &Config, defer_replay: bool) -> Result<Arc<Store>, Error> {
+    let store = config.store_config()?;
     std::fs::create_dir_all(&store.dir)
-        .map_err(|error| Error::Io(format!("cannot make {}: {error}", store.dir.display())))?;
-    let open = move || if early { Store::open_early(store) } else { Store::open(store, &tell_progress()) };
-    Ok(blocking(open).await?)
+        .map_err(|error| Error::Io(format!("cannot create directory {}: {error}", store.dir.display())))?;
+    let open_store = move || {
+        if defer_replay { Store::open_early(store) } else { Store::open(store, &replay_progress_logger()) }
+    };
+    Ok(blocking(open_store).await?)
 }
 
 /// Spawns a task that periodically rebuilds the status report that heartbeats send, and returns the latest
@@ -272,50 +282,54 @@ async fn open(config: &Config, early: bool) -> Result<Arc<Store>, Error> {
 /// The heartbeat thread cannot build the report itself, because the store may block a caller for longer than
 /// the liveness timeout. The first report is built before this function returns, because the metadata service
 /// assigns no replicas to a node whose disk size is unknown.
-async fn keep_reporting(replicas: Arc<Replicas>, dir: PathBuf, shutdown: Shutdown) -> Arc<Mutex<Report>> {
-    let make = move || {
+async fn spawn_reporter(
+    replicas: Arc<ReplicaManager>,
+    dir: PathBuf,
+    shutdown: Shutdown,
+) -> Arc<Mutex<HeartbeatReport>> {
+    let refresh = move || {
         let (replicas, dir) = (replicas.clone(), dir.clone());
         blocking(move || {
-            replicas.hold_log();
-            report(&replicas, &dir)
+            replicas.retain_wal_for_followers();
+            build_report(&replicas, &dir)
         })
     };
-    let latest = Arc::new(Mutex::new(make().await));
-    let kept = latest.clone();
+    let latest = Arc::new(Mutex::new(refresh().await));
+    let shared = latest.clone();
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(REPORT_EVERY) => {}
+                () = tokio::time::sleep(REPORT_INTERVAL) => {}
             }
-            let report = make().await;
-            *kept.lock() = report;
+            let report = refresh().await;
+            *shared.lock() = report;
         }
     });
     latest
 }
 
-fn report(replicas: &Arc<Replicas>, dir: &Path) -> Report {
+fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
     let now_ms = replicas.now_ms();
-    let report_of = |handle: Arc<crate::replica::ReplicaHandle>| {
-        let status = handle.peek(|machine| machine.status(now_ms));
+    let replica_report = |handle: Arc<crate::replica::ReplicaHandle>| {
+        let status = handle.inspect_machine(|machine| machine.status(now_ms));
         ReplicaReport {
             shard: handle.id.0,
             epoch: status.epoch.0,
             durable_seq: status.durable.0,
             committed_seq: status.committed.0,
-            series: replicas.store.series_in(handle.id),
+            series: replicas.store.series_count(handle.id),
             bytes: 0,
-            arrived_bytes: handle.arrived_bytes.load(Ordering::Relaxed),
+            arrived_bytes: handle.snapshot_received_bytes.load(Ordering::Relaxed),
         }
     };
     let stats = replicas.store.stats();
-    let (disk_free_bytes, disk_total_bytes) = space(dir);
+    let (disk_free_bytes, disk_total_bytes) = disk_space(dir);
     replicas.metrics.disk_free.set(i64::try_from(disk_free_bytes).unwrap_or(i64::MAX));
     replicas.metrics.disk_total.set(i64::try_from(disk_total_bytes).unwrap_or(i64::MAX));
-    Report {
-        replicas: replicas.all().into_iter().map(report_of).collect(),
-        disk_used_bytes: stats.disk_bytes + stats.log_bytes,
+    HeartbeatReport {
+        replicas: replicas.handles().into_iter().map(replica_report).collect(),
+        disk_used_bytes: stats.disk_bytes + stats.wal_bytes,
         disk_free_bytes,
         disk_total_bytes,
         followed_version: replicas.followed_version(),
@@ -326,7 +340,7 @@ fn report(replicas: &Arc<Replicas>, dir: &Path) -> Report {
 
 /// Returns the available and total bytes of the file system that contains `dir`, or zeros if they are
 /// unknown.
-fn space(dir: &Path) -> (u64, u64) {
+fn disk_space(dir: &Path) -> (u64, u64) {
     let bytes = |blocks: u64, size: u64| blocks.saturating_mul(size);
     rustix::fs::statvfs(dir)
         .map_or((0, 0), |fs| (bytes(fs.f_bavail, fs.f_frsize), bytes(fs.f_blocks, fs.f_frsize)))

@@ -11,25 +11,25 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tricord_model::{Seq, ShardId, Tenant};
-use tricord_replication::RoleName;
+use tricord_replication::ReplicaRole;
 use tricord_runtime::{Shutdown, blocking, now_ms};
 use tricord_storage as storage;
-use tricord_storage::traces::{NothingDue, Sampled, SampledTime};
-pub use tricord_traceql::sampling::RuleText as TraceRule;
-use tricord_traceql::sampling::{Rule, Rules};
+use tricord_storage::traces::{EmptyRangeCache, SamplingDecision, SamplingRange};
+pub use tricord_traceql::sampling::SamplingRuleConfig as TraceRule;
+use tricord_traceql::sampling::{SamplingRule, SamplingRules};
 
-use crate::execution::sample::{RuleStats, SamplingResult, judge};
+use crate::execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use crate::replica::ReplicaHandle;
-use crate::service::Service;
+use crate::service::QuerierService;
 
 /// Interval between checks for traces that are due for sampling.
-const EVERY: Duration = Duration::from_secs(10);
+const SAMPLING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The trace sampling rules and their options.
 #[derive(Clone, Debug, Default)]
 pub struct TraceRules {
     /// The rules, in evaluation order.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<SamplingRule>,
     /// If set, no traces are dropped, but the metrics report what would be dropped.
     pub dry_run: bool,
     /// Whether clients sample at the ratio from [`TraceRules::head_sampling_ratio`] without recording it in
@@ -45,113 +45,119 @@ impl TraceRules {
     pub fn new(rules: Vec<TraceRule>) -> Result<Self, String> {
         let rule = |text: TraceRule| {
             let name = text.name.clone();
-            Rule::new(text).map_err(|why| format!("rule {name:?}: {why}"))
+            SamplingRule::new(text).map_err(|reason| format!("rule {name:?}: {reason}"))
         };
         Ok(Self { rules: rules.into_iter().map(rule).collect::<Result<_, _>>()?, ..Self::default() })
     }
 
-    fn of(&self, tenant: &Tenant) -> Rules {
-        Rules::of(&self.rules, tenant).sampled_by_senders(self.sampled_by_senders)
+    fn for_tenant(&self, tenant: &Tenant) -> SamplingRules {
+        SamplingRules::for_tenant(&self.rules, tenant).with_sampled_by_senders(self.sampled_by_senders)
     }
 
     /// Returns the fraction of traces starting at `service` that clients must send, so that the rules receive
     /// every trace that they would keep.
     #[must_use]
-    pub fn at_head(&self, tenant: &Tenant, service: &str) -> f64 {
-        if self.dry_run { 1.0 } else { self.of(tenant).at_head(service) }
+    pub fn head_sampling_ratio(&self, tenant: &Tenant, service: &str) -> f64 {
+        if self.dry_run { 1.0 } else { self.for_tenant(tenant).head_sampling_rate(service) }
     }
 }
 
 /// State from earlier sampling passes. It is reset when the rules change.
 #[derive(Default)]
-struct Past {
-    looked: NothingDue,
+struct SamplingHistory {
+    scan_cache: EmptyRangeCache,
     /// The time ranges that a dry run has evaluated. A dry run writes no WAL entry that would record this.
-    tried: HashSet<(ShardId, Tenant, SampledTime)>,
+    dry_run_ranges: HashSet<(ShardId, Tenant, SamplingRange)>,
 }
 
 /// Samples the shards for which this node is primary, until shutdown.
 pub(crate) async fn run(
-    service: Arc<Service>,
+    service: Arc<QuerierService>,
     mut rules: watch::Receiver<Arc<TraceRules>>,
-    full_ms: i64,
+    sample_after_ms: i64,
     shutdown: Shutdown,
 ) {
-    let mut past = Past::default();
+    let mut history = SamplingHistory::default();
     loop {
         let current = rules.borrow_and_update().clone();
         if !current.rules.is_empty() {
-            for handle in service.replicas.all() {
+            for handle in service.replicas.handles() {
                 if shutdown.is_triggered() {
                     return;
                 }
-                sample(&service, &handle, &current, full_ms, &mut past).await;
+                sample_shard(&service, &handle, &current, sample_after_ms, &mut history).await;
             }
         }
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = rules.changed() => match changed {
-                Ok(()) => past = Past::default(),
+                Ok(()) => history = SamplingHistory::default(),
                 Err(_) => return,
             },
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(SAMPLING_INTERVAL) => {}
         }
     }
 }
 
 /// Samples each tenant's earliest due time range in a shard. Later ranges are left for the next pass.
-async fn sample(
-    service: &Arc<Service>,
+async fn sample_shard(
+    service: &Arc<QuerierService>,
     handle: &Arc<ReplicaHandle>,
     rules: &Arc<TraceRules>,
-    full_ms: i64,
-    past: &mut Past,
+    sample_after_ms: i64,
+    history: &mut SamplingHistory,
 ) {
     let (store, shard) = (&service.replicas.store, handle.id);
-    let leads = || handle.peek(|machine| machine.status(service.replicas.now_ms()).role == RoleName::Primary);
-    if !leads() {
+    let is_primary = || {
+        handle
+            .inspect_machine(|machine| machine.status(service.replicas.now_ms()).role == ReplicaRole::Primary)
+    };
+    if !is_primary() {
         return;
     }
-    let (asked, asking, mut looked) =
-        (Arc::clone(store), Arc::clone(rules), std::mem::take(&mut past.looked));
-    let (due, looked) = blocking(move || {
-        let before_ms = now_ms().saturating_sub(full_ms);
-        let has_rules = |tenant: &Tenant| !asking.of(tenant).is_empty();
-        (asked.to_sample(shard, before_ms, &has_rules, &mut looked), looked)
+    let (scan_store, scan_rules, mut scan_cache) =
+        (Arc::clone(store), Arc::clone(rules), std::mem::take(&mut history.scan_cache));
+    let (due, scan_cache) = blocking(move || {
+        let before_ms = now_ms().saturating_sub(sample_after_ms);
+        let has_rules = |tenant: &Tenant| !scan_rules.for_tenant(tenant).is_empty();
+        (scan_store.ranges_to_sample(shard, before_ms, &has_rules, &mut scan_cache), scan_cache)
     })
     .await;
-    past.looked = looked;
+    history.scan_cache = scan_cache;
     let due = match due {
         Ok(due) => due,
         Err(error) => {
-            return tracing::warn!(shard = shard.0, %error, "traces cannot be looked at to sample them");
+            return tracing::warn!(shard = shard.0, %error, "cannot find the traces that are due for sampling");
         }
     };
     for (tenant, time) in due {
-        let is_tried = rules.dry_run && !past.tried.insert((shard, tenant.clone(), time));
-        if is_tried || !store.has_room_to_sample() {
+        let was_evaluated = rules.dry_run && !history.dry_run_ranges.insert((shard, tenant.clone(), time));
+        if was_evaluated || !store.has_sampling_capacity() {
             continue;
         }
-        let (store, name, rules_of) = (Arc::clone(store), tenant.clone(), rules.of(&tenant));
-        let judged = blocking(move || judge_all(&store, shard, &name, &rules_of, time)).await;
-        let outcome = match judged {
-            Ok(judged) => judged,
+        let (store, owned_tenant, tenant_rules) =
+            (Arc::clone(store), tenant.clone(), rules.for_tenant(&tenant));
+        let evaluated =
+            blocking(move || evaluate_range(&store, shard, &owned_tenant, &tenant_rules, time)).await;
+        let outcomes = match evaluated {
+            Ok(evaluated) => evaluated,
             Err(error) => {
-                tracing::warn!(shard = shard.0, %tenant, %error, "traces could not be judged to sample them");
+                tracing::warn!(shard = shard.0, %tenant, %error, "cannot evaluate sampling rules");
                 continue;
             }
         };
-        for (time, sampled, tallies) in outcome {
+        for (time, decision, rule_stats) in outcomes {
             if !rules.dry_run {
-                let appended = service.writer.sample(Arc::clone(handle), tenant.clone(), time, sampled).await;
+                let appended =
+                    service.writer.append_sampling(Arc::clone(handle), tenant.clone(), time, decision).await;
                 if let Err(error) = appended {
                     // The next pass retries this range.
-                    tracing::debug!(shard = shard.0, %tenant, %error, "traces are not sampled yet");
+                    tracing::debug!(shard = shard.0, %tenant, %error, "cannot append the sampling decision; will retry");
                     break;
                 }
             }
-            for (rule, RuleStats { traces, kept_traces, bytes, kept_bytes }) in tallies {
-                service.metrics.sampled(&rule, (traces, kept_traces), (bytes, kept_bytes));
+            for (rule, RuleStats { traces, kept_traces, bytes, kept_bytes }) in rule_stats {
+                service.metrics.record_sampling(&rule, (traces, kept_traces), (bytes, kept_bytes));
             }
         }
     }
@@ -159,36 +165,36 @@ async fn sample(
 
 /// A time range with its sampling decision and statistics by rule. The `Seq` is the result of
 /// [`storage::Store::written_through`] before the evaluation.
-type Outcome = ((SampledTime, Seq), Sampled, BTreeMap<String, RuleStats>);
+type SamplingOutcome = ((SamplingRange, Seq), SamplingDecision, BTreeMap<String, RuleStats>);
 
 /// Evaluates the rules for a time range. Splits the range if a decision would list too many trace IDs.
-fn judge_all(
+fn evaluate_range(
     store: &Arc<storage::Store>,
     shard: ShardId,
     tenant: &Tenant,
-    rules: &Rules,
-    time: SampledTime,
-) -> Result<Vec<Outcome>, storage::Error> {
-    let (mut left, mut found) = (vec![time], Vec::new());
+    rules: &SamplingRules,
+    time: SamplingRange,
+) -> Result<Vec<SamplingOutcome>, storage::Error> {
+    let (mut pending, mut outcomes) = (vec![time], Vec::new());
     let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
-    let range = |(first_ms, last_ms): SampledTime| {
+    let range = |(first_ms, last_ms): SamplingRange| {
         (nanos(first_ms), nanos(last_ms.saturating_add(1)).saturating_sub(1))
     };
-    while let Some((first_ms, last_ms)) = left.pop() {
+    while let Some((first_ms, last_ms)) = pending.pop() {
         let time = ((first_ms, last_ms), store.written_through(shard, (first_ms, last_ms))?);
         let reader = store.reader(&[shard], tenant, i64::MIN);
         let pins = store.pins(shard, tenant, time.0)?;
-        let rules = rules.clone().pinned(pins.iter().map(|(time, query)| (range(*time), &**query)));
-        let SamplingResult { sampled, tallies } =
-            judge(&reader, &rules, range(time.0), &AtomicBool::new(false))?;
-        match (sampled, store.middle(first_ms, last_ms)) {
-            (Some(sampled), _) => found.push((time, sampled, tallies)),
-            (None, Some(middle_ms)) => left.extend([(middle_ms, last_ms), (first_ms, middle_ms - 1)]),
+        let rules = rules.clone().with_pins(pins.iter().map(|(time, query)| (range(*time), &**query)));
+        let SamplingResult { decision, rule_stats } =
+            evaluate_rules(&reader, &rules, range(time.0), &AtomicBool::new(false))?;
+        match (decision, store.middle_window_start(first_ms, last_ms)) {
+            (Some(decision), _) => outcomes.push((time, decision, rule_stats)),
+            (None, Some(middle_ms)) => pending.extend([(middle_ms, last_ms), (first_ms, middle_ms - 1)]),
             (None, None) => {
-                tracing::warn!(shard = shard.0, %tenant, "a window has too many traces to sample them: all stay");
-                found.push((time, Sampled::default(), BTreeMap::new()));
+                tracing::warn!(shard = shard.0, %tenant, "a window has too many traces to sample; keeping all of them");
+                outcomes.push((time, SamplingDecision::default(), BTreeMap::new()));
             }
         }
     }
-    Ok(found)
+    Ok(outcomes)
 }

@@ -5,34 +5,34 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tricord_runtime::{FairScheduler, Rate, TokenBuckets, blocking, now_ms};
+use tricord_runtime::{FairScheduler, TokenBuckets, TokenRate, blocking, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use crate::execution::FragmentExecutor;
-use crate::metrics::Metrics;
-use crate::replica::Replicas;
-use crate::write::Writer;
-use tricord_storage::{self as storage, CleanReport, MergeReport, Store};
+use crate::metrics::QuerierMetrics;
+use crate::replica::ReplicaManager;
+use crate::write::ShardWriter;
+use tricord_storage::{self as storage, CleanupReport, CompactionReport, Store};
 
 /// How long a flush request retries the cleanup while deletes are still pending.
-const MAX_CLEAN_WAIT: Duration = Duration::from_secs(20);
-const CLEAN_AGAIN: Duration = Duration::from_millis(500);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The service through which other roles call this data node.
-pub(crate) struct Service {
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) writer: Writer,
+pub(crate) struct QuerierService {
+    pub(crate) replicas: Arc<ReplicaManager>,
+    pub(crate) writer: ShardWriter,
     pub(crate) executor: Arc<FragmentExecutor>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: QuerierMetrics,
     pub(crate) draining: Arc<AtomicBool>,
     /// The token buckets of the tenants whose rate limit this node tracks, and the origin of their clock.
-    pub(crate) rates: (TokenBuckets, Instant),
+    pub(crate) rate_limits: (TokenBuckets, Instant),
     pub(crate) scheduler: FairScheduler,
 }
 
 #[async_trait::async_trait]
-impl DataNode for Service {
+impl DataNode for QuerierService {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
         if self.draining.load(Ordering::Relaxed) {
             return Err(Error::new(ErrorKind::Unavailable, "this data node is shutting down"));
@@ -48,13 +48,16 @@ impl DataNode for Service {
     }
 
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
-        self.replicas.check_meant(&request.cluster_id, 0)?;
-        let allowed = Rate { rate: request.rate, burst: request.burst };
+        self.replicas.check_recipient(&request.cluster_id, 0)?;
+        let allowed = TokenRate { rate: request.rate, burst: request.burst };
         if !(allowed.rate > 0.0 && allowed.burst >= 0.0) {
-            return Err(Error::new(ErrorKind::Invalid, "a rate must be above 0, and its burst not below"));
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "rate must be positive and burst must not be negative",
+            ));
         }
-        let (rates, started) = &self.rates;
-        let taken = rates.take(&request.tenant, request.items, allowed, started.elapsed());
+        let (buckets, started) = &self.rate_limits;
+        let taken = buckets.take(&request.tenant, request.items, allowed, started.elapsed());
         let wait_us =
             taken.err().map_or(0, |wait| u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).max(1));
         Ok(pb::TakeRateResponse { wait_us })
@@ -66,7 +69,7 @@ impl DataNode for Service {
     }
 
     async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error> {
-        self.replicas.answer_heartbeat(&request)
+        self.replicas.handle_heartbeat(&request)
     }
 
     async fn install_snapshot(
@@ -95,12 +98,12 @@ impl DataNode for Service {
         let started = Instant::now();
         loop {
             let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
-            let answer = blocking(move || flush(&store, request, &draining)).await?;
+            let response = blocking(move || flush_store(&store, request, &draining)).await?;
             // A follower learns the commit position with a delay, and flushes only committed entries.
-            if answer.deletes_left == 0 || started.elapsed() > MAX_CLEAN_WAIT {
-                return Ok(answer);
+            if response.deletes_left == 0 || started.elapsed() > CLEANUP_TIMEOUT {
+                return Ok(response);
             }
-            tokio::time::sleep(CLEAN_AGAIN).await;
+            tokio::time::sleep(CLEANUP_RETRY_DELAY).await;
         }
     }
 
@@ -108,68 +111,64 @@ impl DataNode for Service {
         let replicas = self.replicas.clone();
         let for_restore = request.restore;
         let mut status = blocking(move || {
-            let mut status = status(&replicas);
+            let mut status = node_status(&replicas);
             if for_restore {
                 replicas.add_restore_status(&mut status);
             }
             status
         })
         .await;
-        self.replicas.bear_witness(&request, &mut status)?;
+        self.replicas.add_cluster_status(&request, &mut status)?;
         Ok(status)
     }
 }
 
 /// Flushes the memtables, then compacts and cleans up if the request specifies it.
-fn flush(
+fn flush_store(
     store: &Store,
     request: pb::FlushRequest,
     draining: &AtomicBool,
 ) -> Result<pb::FlushResponse, storage::Error> {
     let flushed = store.flush()?;
-    let goes_on = |_| !draining.load(Ordering::Relaxed);
-    let merged = match request.merge {
-        true => store.merge(now_ms(), true, &goes_on)?,
-        false => MergeReport::default(),
+    let should_continue = |_| !draining.load(Ordering::Relaxed);
+    let compacted = match request.merge {
+        true => store.merge(now_ms(), true, &should_continue)?,
+        false => CompactionReport::default(),
     };
     let cleaned = match request.clean {
-        true => store.clean(now_ms(), &goes_on)?,
-        false => CleanReport::default(),
+        true => store.clean(now_ms(), &should_continue)?,
+        false => CleanupReport::default(),
     };
     if cleaned.windows > 0 {
-        tracing::info!(
-            windows = cleaned.windows,
-            bytes = cleaned.bytes,
-            "what was deleted is removed from disk"
-        );
+        tracing::info!(windows = cleaned.windows, bytes = cleaned.bytes, "removed deleted data from disk");
     }
     Ok(pb::FlushResponse {
         windows: flushed.windows,
         bytes: flushed.bytes,
-        merged: merged.windows,
-        merged_bytes: merged.bytes,
-        deletes_left: cleaned.left,
+        merged: compacted.windows,
+        merged_bytes: compacted.bytes,
+        deletes_left: cleaned.pending_deletes,
     })
 }
 
-fn status(replicas: &Replicas) -> pb::NodeStatusResponse {
+fn node_status(replicas: &ReplicaManager) -> pb::NodeStatusResponse {
     let now_ms = replicas.now_ms();
-    let status_of = |handle: Arc<crate::replica::ReplicaHandle>| {
-        let status = handle.peek(|machine| machine.status(now_ms));
+    let replica_status = |handle: Arc<crate::replica::ReplicaHandle>| {
+        let status = handle.inspect_machine(|machine| machine.status(now_ms));
         pb::ReplicaStatus {
             shard: handle.id.0,
             epoch: status.epoch.0,
             state: status.role.as_str().to_owned(),
             durable_seq: status.durable.0,
             committed_seq: status.committed.0,
-            series: replicas.store.series_in(handle.id),
+            series: replicas.store.series_count(handle.id),
             span_period_seq: replicas.store.last_span_period_end(handle.id).0,
             ..Default::default()
         }
     };
     pb::NodeStatusResponse {
         node: replicas.node.0,
-        replicas: replicas.all().into_iter().map(status_of).collect(),
+        replicas: replicas.handles().into_iter().map(replica_status).collect(),
         ..store_status(&replicas.store)
     }
 }
@@ -179,7 +178,7 @@ pub(crate) fn store_status(store: &Store) -> pb::NodeStatusResponse {
     let stats = store.stats();
     let (format, window_ms) = store.layout();
     pb::NodeStatusResponse {
-        disk_bytes: stats.disk_bytes + stats.log_bytes,
+        disk_bytes: stats.disk_bytes + stats.wal_bytes,
         memory_bytes: stats.memory_bytes,
         format,
         window_ms,

@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tricord_metadata_client::{Cluster, PrimaryMessage, PrimaryRequest};
+use tricord_metadata_client::{ClusterHandle, PrimaryMessage, PrimaryRequest};
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
-use tricord_replication::RoleName;
+use tricord_replication::ReplicaRole;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_storage as storage;
 use tricord_storage::traces::SpanEntry;
@@ -33,193 +33,198 @@ use xxhash_rust::xxh3::Xxh3;
 
 pub use settings::{Histograms, SpanMetricsConfig};
 
-use crate::replica::{ReplicaHandle, Replicas};
-use crate::service::Service;
-use counter::{Counter, Rules};
-use outbox::{Message, Outbox, Unsent};
+use crate::replica::{ReplicaHandle, ReplicaManager};
+use crate::service::QuerierService;
+use counter::{CounterConfig, SpanCounter};
+use outbox::{PendingPeriod, PeriodOutbox, TenantMessage};
 
 /// Interval between reads of new spans. Frequent reads keep each batch small.
-const READ_EVERY: Duration = Duration::from_secs(1);
+const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of the WAL entries read in one batch.
-const READ_BYTES: u64 = 16 << 20;
+const MAX_READ_BYTES: u64 = 16 << 20;
 /// Timeout for writing the counts. Failed writes are retried in the next iteration.
-const SEND_LIMIT: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of undelivered periods per shard. At this limit, the current period is extended.
-const MAX_UNSENT: usize = 4;
+const MAX_PENDING_PERIODS: usize = 4;
 
 /// A shard for which this node is primary and counts spans.
-struct Source {
+struct SourceShard {
     handle: Arc<ReplicaHandle>,
     tenure: u64,
-    counter: Counter,
+    counter: SpanCounter,
     /// The last entry that was counted.
-    read: Seq,
+    read_seq: Seq,
     /// The counts of all periods that end at or before this entry were delivered.
-    sent: Seq,
+    delivered_seq: Seq,
     /// The end entries of later periods, each with the number of tenants whose counts are undelivered.
-    ends: BTreeMap<Seq, usize>,
+    pending_ends: BTreeMap<Seq, usize>,
 }
 
 /// Counts the spans of all source shards and delivers the results.
-struct State {
-    rules: Arc<Rules>,
-    sources: BTreeMap<ShardId, Source>,
-    outbox: Outbox,
-    told: LogLimiter,
+struct SpanMetricsGenerator {
+    rules: Arc<CounterConfig>,
+    sources: BTreeMap<ShardId, SourceShard>,
+    outbox: PeriodOutbox,
+    overflow_log_limiter: LogLimiter,
 }
 
 /// Generates span metrics for the shards for which this node is primary, until shutdown.
 pub(crate) async fn run(
-    service: Arc<Service>,
-    cluster: Cluster,
+    service: Arc<QuerierService>,
+    cluster: ClusterHandle,
     config: SpanMetricsConfig,
     shutdown: Shutdown,
 ) {
     tokio::select! {
         () = shutdown.cancelled() => {}
         // The next primary of each shard resends any counts that were in flight.
-        () = count(service, cluster, config) => {}
+        () = run_generator(service, cluster, config) => {}
     }
 }
 
-async fn count(service: Arc<Service>, cluster: Cluster, config: SpanMetricsConfig) {
+async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, config: SpanMetricsConfig) {
     let interval = Duration::from(config.interval);
-    let mut state = State {
-        rules: Arc::new(Rules::new(&config)),
+    let mut generator = SpanMetricsGenerator {
+        rules: Arc::new(CounterConfig::new(&config)),
         sources: BTreeMap::new(),
-        outbox: Outbox::new(&config),
-        told: LogLimiter::new(Duration::from_secs(600)),
+        outbox: PeriodOutbox::new(&config),
+        overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
     };
-    let mut began = Instant::now();
+    let mut period_start = Instant::now();
     loop {
-        tokio::time::sleep(READ_EVERY.min(interval)).await;
+        tokio::time::sleep(READ_INTERVAL.min(interval)).await;
         if !service.replicas.store.is_replayed() {
             continue;
         }
-        let is_over = began.elapsed() >= interval;
-        if is_over {
-            began = Instant::now();
-            service.writer.end_span_periods(state.to_end(&service.replicas)).await;
+        let is_period_end = period_start.elapsed() >= interval;
+        if is_period_end {
+            period_start = Instant::now();
+            service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
         let replicas = Arc::clone(&service.replicas);
-        let (shards, over_ms) = (cluster.map().shard_count(), config.interval.as_millis());
+        let (shards, interval_ms) = (cluster.map().shard_count(), config.interval.as_millis());
         let messages;
-        (state, messages) = blocking(move || {
-            state.read(&replicas);
-            let messages = state.messages(shards, over_ms, is_over);
-            (state, messages)
+        (generator, messages) = blocking(move || {
+            generator.count_new_spans(&replicas);
+            let messages = generator.build_messages(shards, interval_ms, is_period_end);
+            (generator, messages)
         })
         .await;
         if !messages.is_empty() {
-            state.send(&cluster, messages).await;
-            service.metrics.spans_over_limit.inc_by(state.take_over_limit());
+            generator.send(&cluster, messages).await;
+            service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
         }
     }
 }
 
-impl State {
+impl SpanMetricsGenerator {
     /// Returns the shards whose current period should end, each with its `delivered_seq`.
-    fn to_end(&self, replicas: &Replicas) -> Vec<(Arc<ReplicaHandle>, Seq)> {
-        let has_some = |source: &&Source| {
-            source.ends.len() < MAX_UNSENT && replicas.store.has_spans_to_count(source.handle.id)
+    fn periods_to_end(&self, replicas: &ReplicaManager) -> Vec<(Arc<ReplicaHandle>, Seq)> {
+        let should_end = |source: &&SourceShard| {
+            source.pending_ends.len() < MAX_PENDING_PERIODS
+                && replicas.store.has_spans_to_count(source.handle.id)
         };
-        let sources = self.sources.values().filter(has_some);
-        sources.map(|source| (Arc::clone(&source.handle), source.sent)).collect()
+        let sources = self.sources.values().filter(should_end);
+        sources.map(|source| (Arc::clone(&source.handle), source.delivered_seq)).collect()
     }
 
     /// Updates the set of source shards and counts their new spans.
-    fn read(&mut self, replicas: &Replicas) {
+    fn count_new_spans(&mut self, replicas: &ReplicaManager) {
         let now_ms = replicas.now_ms();
-        let all = replicas.all();
-        let leads = |handle: &&Arc<ReplicaHandle>| {
-            handle.peek(|machine| machine.status(now_ms).role == RoleName::Primary)
+        let handles = replicas.handles();
+        let is_primary = |handle: &&Arc<ReplicaHandle>| {
+            handle.inspect_machine(|machine| machine.status(now_ms).role == ReplicaRole::Primary)
         };
-        let led: BTreeMap<ShardId, &Arc<ReplicaHandle>> =
-            all.iter().filter(leads).map(|handle| (handle.id, handle)).collect();
-        let is_same = |source: &Source| {
+        let primaries: BTreeMap<ShardId, &Arc<ReplicaHandle>> =
+            handles.iter().filter(is_primary).map(|handle| (handle.id, handle)).collect();
+        let is_current = |source: &SourceShard| {
             let tenure = source.handle.acknowledged.borrow().tenure;
-            led.get(&source.handle.id).is_some_and(|now| Arc::ptr_eq(now, &source.handle))
+            primaries.get(&source.handle.id).is_some_and(|current| Arc::ptr_eq(current, &source.handle))
                 && tenure == source.tenure
         };
         // Drop the state of shards whose primary changed. The new primary recounts from the WAL, even if it
         // is this node again.
-        self.sources.retain(|_, source| is_same(source));
-        self.outbox.unsent.retain(|one| self.sources.contains_key(&one.source));
-        for (shard, handle) in led {
-            let source = self.sources.entry(shard).or_insert_with(|| Source {
+        self.sources.retain(|_, source| is_current(source));
+        self.outbox.pending.retain(|period| self.sources.contains_key(&period.source));
+        for (shard, handle) in primaries {
+            let source = self.sources.entry(shard).or_insert_with(|| SourceShard {
                 handle: Arc::clone(handle),
                 tenure: handle.acknowledged.borrow().tenure,
-                counter: Counter::new(Arc::clone(&self.rules)),
-                read: Seq(0),
-                sent: replicas.store.spans_sent(shard),
-                ends: BTreeMap::new(),
+                counter: SpanCounter::new(Arc::clone(&self.rules)),
+                read_seq: Seq(0),
+                delivered_seq: replicas.store.span_metrics_delivered(shard),
+                pending_ends: BTreeMap::new(),
             });
-            if let Err(error) = source.read(&replicas.store, &mut self.outbox.unsent) {
-                tracing::warn!(shard = shard.0, %error, "spans could not be read to make metrics of them");
+            if let Err(error) = source.count_new_spans(&replicas.store, &mut self.outbox.pending) {
+                tracing::warn!(shard = shard.0, %error, "cannot read spans for span metrics");
             }
         }
     }
 
-    fn messages(&mut self, shards: u32, over_ms: u64, is_over: bool) -> Vec<Message> {
-        if is_over {
+    fn build_messages(&mut self, shards: u32, interval_ms: u64, is_period_end: bool) -> Vec<TenantMessage> {
+        if is_period_end {
             self.outbox.begin_period();
         }
-        if self.outbox.unsent.is_empty() && !is_over {
+        if self.outbox.pending.is_empty() && !is_period_end {
             return Vec::new();
         }
-        self.outbox.messages(shards, over_ms, is_over.then(rand::random))
+        self.outbox.build_messages(shards, interval_ms, is_period_end.then(rand::random))
     }
 
     /// Returns the number of spans and calls that exceeded the label set limit since the last call.
     fn take_over_limit(&mut self) -> u64 {
         let count = std::mem::take(&mut self.outbox.over_limit);
-        if count > 0 && self.told.should_log().is_some() {
+        if count > 0 && self.overflow_log_limiter.should_log().is_some() {
             tracing::warn!(
                 spans = count,
-                "a tenant's spans have more sets of labels than querier.span_metrics.max_label_sets: new ones are \
-                 counted by service alone"
+                "a tenant's spans have more label sets than querier.span_metrics.max_label_sets; \
+                 additional label sets are counted by service only"
             );
         }
         count
     }
 
     /// Sends the messages. Undelivered periods stay in the outbox for the next call.
-    async fn send(&mut self, cluster: &Cluster, messages: Vec<Message>) {
+    async fn send(&mut self, cluster: &ClusterHandle, messages: Vec<TenantMessage>) {
         let mut sent = Vec::with_capacity(messages.len());
         for mut message in messages {
-            let deadline = Instant::now() + SEND_LIMIT;
+            let deadline = Instant::now() + SEND_TIMEOUT;
             let batches = std::mem::take(&mut message.batches);
-            let answers = cluster.call_primaries(&Write(&message.tenant), batches, deadline).await;
-            let failed = answers.into_iter().filter_map(|(shard, answer)| Some((shard, answer.err()?)));
+            let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
+            let failed = results.into_iter().filter_map(|(shard, result)| Some((shard, result.err()?)));
             let failed: BTreeSet<ShardId> = failed
                 .inspect(|(shard, error)| {
-                    tracing::debug!(shard = shard.0, %error, "metrics of spans were not written");
+                    tracing::debug!(shard = shard.0, %error, "cannot write span metrics");
                 })
                 .map(|(shard, _)| shard)
                 .collect();
             sent.push((message, failed));
         }
-        for (shard, end) in self.outbox.arrived(&sent) {
+        for (shard, end) in self.outbox.remove_delivered(&sent) {
             if let Some(source) = self.sources.get_mut(&shard) {
-                source.arrived(end);
+                source.mark_delivered(end);
             }
         }
     }
 }
 
-impl Source {
-    fn read(&mut self, store: &storage::Store, unsent: &mut Vec<Unsent>) -> Result<(), storage::Error> {
+impl SourceShard {
+    fn count_new_spans(
+        &mut self,
+        store: &storage::Store,
+        pending: &mut Vec<PendingPeriod>,
+    ) -> Result<(), storage::Error> {
         let shard = self.handle.id;
         loop {
-            let entries = store.spans_to_count(shard, self.read, READ_BYTES)?;
+            let entries = store.spans_to_count(shard, self.read_seq, MAX_READ_BYTES)?;
             if entries.is_empty() {
                 return Ok(());
             }
             for (seq, entry) in entries {
-                self.read = seq;
+                self.read_seq = seq;
                 match entry {
                     SpanEntry::Spans(tenant, spans) => self.counter.add(&tenant, &spans)?,
-                    SpanEntry::End(epoch) => self.end(seq, epoch, unsent),
+                    SpanEntry::PeriodEnd(epoch) => self.end_period(seq, epoch, pending),
                 }
             }
         }
@@ -227,33 +232,33 @@ impl Source {
 
     /// Ends a period. A period that was already delivered is not sent again; it is counted only to rebuild
     /// the state for later periods.
-    fn end(&mut self, end: Seq, epoch: Epoch, unsent: &mut Vec<Unsent>) {
-        let counted = self.counter.end();
-        if end <= self.sent {
+    fn end_period(&mut self, end: Seq, epoch: Epoch, pending: &mut Vec<PendingPeriod>) {
+        let counts = self.counter.end_period();
+        if end <= self.delivered_seq {
             return;
         }
-        let (source, hash) = (self.handle.id, hash_of(self.handle.id, epoch, end));
-        self.ends.insert(end, counted.len());
-        unsent.extend(counted.into_iter().map(|(tenant, counted)| Unsent {
+        let (source, hash) = (self.handle.id, period_hash(self.handle.id, epoch, end));
+        self.pending_ends.insert(end, counts.len());
+        pending.extend(counts.into_iter().map(|(tenant, counts)| PendingPeriod {
             hash,
             source,
             end,
             tenant,
-            counted,
+            counts,
         }));
-        self.note_sent();
+        self.advance_delivered();
     }
 
-    fn arrived(&mut self, end: Seq) {
-        if let Some(left) = self.ends.get_mut(&end) {
-            *left = left.saturating_sub(1);
+    fn mark_delivered(&mut self, end: Seq) {
+        if let Some(remaining) = self.pending_ends.get_mut(&end) {
+            *remaining = remaining.saturating_sub(1);
         }
-        self.note_sent();
+        self.advance_delivered();
     }
 
-    fn note_sent(&mut self) {
-        while let Some(first) = self.ends.first_entry().filter(|first| *first.get() == 0) {
-            self.sent = *first.key();
+    fn advance_delivered(&mut self) {
+        while let Some(first) = self.pending_ends.first_entry().filter(|first| *first.get() == 0) {
+            self.delivered_seq = *first.key();
             first.remove();
         }
     }
@@ -261,7 +266,7 @@ impl Source {
 
 /// Returns the unique ID of a shard's period. It includes the epoch, because a truncated entry and its
 /// replacement have the same sequence number but different epochs.
-fn hash_of(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
+fn period_hash(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(b"spans");
     hash.update(&shard.0.to_le_bytes());
@@ -271,9 +276,9 @@ fn hash_of(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
 }
 
 /// A request that writes a tenant's delta samples to the primaries of their series.
-struct Write<'a>(&'a Tenant);
+struct DeltaWrite<'a>(&'a Tenant);
 
-impl PrimaryRequest for Write<'_> {
+impl PrimaryRequest for DeltaWrite<'_> {
     async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, Error> {
         let shards = message.parts.iter().map(|part| pb::ShardWrite {
             shard: part.shard.0,
@@ -288,6 +293,6 @@ impl PrimaryRequest for Write<'_> {
             timeout_ms: message.timeout_ms(),
             internal: true,
         };
-        message.answer(message.service.write(request)).await
+        message.with_deadline(message.service.write(request)).await
     }
 }

@@ -19,38 +19,38 @@ use serde_json::{Value, json};
 use tricord_model::Tenant;
 
 use crate::context::RulerContext;
-pub use configuration::ConfigurationOf;
+pub use configuration::ApiFlavor;
 pub(crate) use configuration::configuration_routes;
 
 /// Returns the routes of the Prometheus rules, alerts and Alertmanagers API.
 pub(crate) fn state_routes(context: Arc<RulerContext>) -> Router {
     Router::new()
-        .route("/rules", get(rules))
-        .route("/alerts", get(alerts))
-        .route("/alertmanagers", get(alertmanagers))
+        .route("/rules", get(list_rules))
+        .route("/alerts", get(list_alerts))
+        .route("/alertmanagers", get(list_alertmanagers))
         .with_state(context)
 }
 
 /// Adds `/graph` and the configuration API at the paths of Mimir and of older Loki versions.
 pub(crate) fn add_root_routes(router: Router, context: &Arc<RulerContext>) -> Router {
-    let configuration = |of| configuration_routes(Arc::clone(context), of);
+    let configuration = |flavor| configuration_routes(Arc::clone(context), flavor);
     router
         .route("/graph", get(graph::redirect))
-        .nest("/config/v1/rules", configuration(ConfigurationOf::Mimir))
-        .nest("/prometheus/config/v1/rules", configuration(ConfigurationOf::Mimir))
-        .nest("/api/prom/rules", configuration(ConfigurationOf::Loki))
+        .nest("/config/v1/rules", configuration(ApiFlavor::Mimir))
+        .nest("/prometheus/config/v1/rules", configuration(ApiFlavor::Mimir))
+        .nest("/api/prom/rules", configuration(ApiFlavor::Loki))
 }
 
 /// An error response in the Prometheus JSON envelope.
-struct Refused(StatusCode, String);
+struct ApiError(StatusCode, String);
 
-impl Refused {
-    fn wrong(why: impl Into<String>) -> Self {
-        Self(StatusCode::BAD_REQUEST, why.into())
+impl ApiError {
+    fn bad_request(message: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, message.into())
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let kind = if self.0 == StatusCode::BAD_REQUEST { "bad_data" } else { "unavailable" };
         (self.0, Json(json!({ "status": "error", "errorType": kind, "error": self.1 }))).into_response()
@@ -58,7 +58,7 @@ impl IntoResponse for Refused {
 }
 
 /// Wraps `data` in the Prometheus JSON envelope.
-fn success(data: &Value, warnings: &[String]) -> Response {
+fn success_response(data: &Value, warnings: &[String]) -> Response {
     let mut body = json!({ "status": "success", "data": data });
     if !warnings.is_empty() {
         body["warnings"] = json!(warnings);
@@ -67,32 +67,36 @@ fn success(data: &Value, warnings: &[String]) -> Response {
 }
 
 /// Parses the tenant header, which contains one tenant or several separated by `|`.
-fn tenants(headers: &HeaderMap) -> Result<BTreeSet<Tenant>, Refused> {
+fn request_tenants(headers: &HeaderMap) -> Result<BTreeSet<Tenant>, ApiError> {
     let Some(names) = headers.get(Tenant::HEADER) else { return Ok(BTreeSet::from([Tenant::default()])) };
     let names = names.to_str().unwrap_or("\u{fffd}").split('|');
-    names.map(Tenant::new).collect::<Result<_, _>>().map_err(|error| Refused::wrong(error.to_string()))
+    names.map(Tenant::new).collect::<Result<_, _>>().map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
+type QueryParams = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
-async fn rules(
+async fn list_rules(
     State(context): State<Arc<RulerContext>>,
     headers: HeaderMap,
-    parameters: Parameters,
-) -> Result<Response, Refused> {
-    let Query(parameters) = parameters.map_err(|error| Refused::wrong(error.body_text()))?;
-    let asked = state::Asked::read(&parameters).map_err(Refused::wrong)?;
-    let found = state::groups(&context, &tenants(&headers)?, &parameters, &headers).await?;
-    let data = asked.answer(&found.groups).map_err(Refused::wrong)?;
-    Ok(success(&data, &found.warnings))
+    parameters: QueryParams,
+) -> Result<Response, ApiError> {
+    let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let filter = state::RulesFilter::from_params(&parameters).map_err(ApiError::bad_request)?;
+    let listing = state::collect_groups(&context, &request_tenants(&headers)?, &parameters, &headers).await?;
+    let data = filter.render(&listing.groups).map_err(ApiError::bad_request)?;
+    Ok(success_response(&data, &listing.warnings))
 }
 
-async fn alerts(State(context): State<Arc<RulerContext>>, headers: HeaderMap) -> Result<Response, Refused> {
-    let of_alerts = [("type".to_owned(), "alert".to_owned())];
-    let found = state::groups(&context, &tenants(&headers)?, &of_alerts, &headers).await?;
-    Ok(success(&json!({ "alerts": state::alerts(&found.groups) }), &found.warnings))
+async fn list_alerts(
+    State(context): State<Arc<RulerContext>>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let alerting_only = [("type".to_owned(), "alert".to_owned())];
+    let listing =
+        state::collect_groups(&context, &request_tenants(&headers)?, &alerting_only, &headers).await?;
+    Ok(success_response(&json!({ "alerts": state::render_alerts(&listing.groups) }), &listing.warnings))
 }
 
-async fn alertmanagers(State(context): State<Arc<RulerContext>>) -> Response {
-    success(&json!(context.sender.alertmanagers()), &[])
+async fn list_alertmanagers(State(context): State<Arc<RulerContext>>) -> Response {
+    success_response(&json!(context.sender.alertmanagers()), &[])
 }

@@ -34,13 +34,13 @@ pub struct Config {
     /// Annotations for the alerts of each service, such as [{service: shop, owner: Shop team, runbook_url:
     /// https://…, urgency: high}].
     #[schemars(extend("x-value" = "[{service: NAME, owner: TEXT, runbook_url: URL, urgency: TEXT},…]"))]
-    pub services: Vec<ServiceNotes>,
+    pub services: Vec<ServiceAnnotations>,
 }
 
 /// Annotations for the alerts of one service. Empty fields fall back to the service's resource attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct ServiceNotes {
+pub struct ServiceAnnotations {
     /// The name of the service.
     pub service: String,
     /// The team or person that owns the service.
@@ -78,19 +78,18 @@ impl Config {
     pub fn check(&self) -> Result<(), String> {
         if self.evaluation_interval.is_zero() {
             return Err(
-                "setting rules.evaluation_interval is 0: give a duration such as 30s or 1m".to_owned()
+                "setting rules.evaluation_interval must be greater than 0; use a duration such as 30s or 1m"
+                    .to_owned(),
             );
         }
         if self.max_concurrent_evaluations == 0 {
             return Err("setting rules.max_concurrent_evaluations must be at least 1".to_owned());
         }
         if self.log_lines > MAX_LOG_LINES {
-            return Err(format!(
-                "setting rules.log_lines must be at most {MAX_LOG_LINES}: notices are short"
-            ));
+            return Err(format!("setting rules.log_lines must be at most {MAX_LOG_LINES}"));
         }
-        if self.services.iter().any(|notes| notes.service.is_empty()) {
-            return Err("setting rules.services has an entry without the name of its service".to_owned());
+        if self.services.iter().any(|entry| entry.service.is_empty()) {
+            return Err("setting rules.services has an entry without a service name".to_owned());
         }
         Ok(())
     }

@@ -20,15 +20,15 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 use tricord_alertmanager::Notification;
 use tricord_model::Tenant;
-use tricord_rules::{GroupState, Settings};
+use tricord_rules::{EvaluationSettings, GroupState};
 
-use crate::incidents::{Graph, Incident, Place};
-use crate::round::Evaluation;
+use crate::incidents::{Incident, ServiceGraph, ServiceId};
+use crate::round::GroupEvaluator;
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
-use hints::{Hints, Question};
+use hints::{HintRequest, ServiceHints};
 pub(crate) use incident_labels::IncidentAssignments;
-use pods::{Pods, pod};
+use pods::{PodServices, pod_name};
 
 /// How long alerts wait for the service graph and pod lookups.
 const GRAPH_TIMEOUT: Duration = Duration::from_millis(800);
@@ -42,47 +42,52 @@ const MAX_SERVICES: usize = 20;
 
 impl AlertEnricher {
     /// Returns the enriched notifications of a group that are due at `now_ms`, and marks them as sent.
-    pub(crate) async fn notifications(
+    pub(crate) async fn enriched_notifications(
         &self,
-        evaluation: &Evaluation,
+        evaluator: &GroupEvaluator,
         state: &mut GroupState,
-        marks: &mut IncidentAssignments,
-        settings: &Settings,
+        assignments: &mut IncidentAssignments,
+        settings: &EvaluationSettings,
         now_ms: i64,
     ) -> Vec<Notification> {
         let mut enriched: Vec<EnrichedAlert> = state
-            .notices(now_ms)
+            .take_due_notifications(now_ms)
             .into_iter()
-            .map(|notice| EnrichedAlert::new(notice, &evaluation.key.tenant, now_ms))
+            .map(|notification| EnrichedAlert::new(notification, &evaluator.key.tenant, now_ms))
             .collect();
-        if enriched.is_empty() || !self.labels && !self.hints {
-            return enriched.into_iter().map(|enriched| enriched.notice).collect();
+        if enriched.is_empty() || !self.incidents_enabled && !self.hints_enabled {
+            return enriched.into_iter().map(|enriched| enriched.notification).collect();
         }
-        let tenants =
-            evaluation.tenants(state.group()).unwrap_or_else(|_| vec![evaluation.key.tenant.clone()]);
-        let until = Instant::now() + ENRICHMENT_TIMEOUT;
+        let tenants = evaluator.tenants(state.group()).unwrap_or_else(|_| vec![evaluator.key.tenant.clone()]);
+        let deadline = Instant::now() + ENRICHMENT_TIMEOUT;
         let (graph, pods) = tokio::join!(
-            self.graph_if_needed(&tenants, &enriched, marks, now_ms),
+            self.graph_if_needed(&tenants, &enriched, assignments, now_ms),
             self.pods_if_needed(&tenants, &enriched, now_ms)
         );
         let (graph, pods) = (graph.unwrap_or_default(), pods.unwrap_or_default());
         for enriched in &mut enriched {
-            enriched.place = pods.place(&enriched.alert).or(enriched.place.take());
-            let incident = graph.incident(&enriched.alert, enriched.place.as_ref());
+            enriched.service = pods.service_for_alert(&enriched.rule_labels).or(enriched.service.take());
+            let incident = graph.find_incident(&enriched.rule_labels, enriched.service.as_ref());
             let cause = incident.cause.clone();
-            let labelled = || self.labels.then(|| with_tenant_prefix(incident, &evaluation.key.tenant));
-            let mark = marks.of(&enriched.alert, enriched.notice.starts_at_ms, now_ms, labelled);
-            mark.put(&mut enriched.notice.labels);
-            mark.cause = cause.or(mark.cause.take());
-            enriched.cause = mark.cause.clone();
+            let new_incident =
+                || self.incidents_enabled.then(|| with_tenant_prefix(incident, &evaluator.key.tenant));
+            let assignment = assignments.get_or_assign(
+                &enriched.rule_labels,
+                enriched.notification.starts_at_ms,
+                now_ms,
+                new_incident,
+            );
+            assignment.add_labels_to(&mut enriched.notification.labels);
+            assignment.cause = cause.or(assignment.cause.take());
+            enriched.cause = assignment.cause.clone();
         }
-        write_marks(evaluation, marks, now_ms).await;
-        if self.hints {
-            self.add_hints(&tenants, &mut enriched, marks, settings, until, now_ms).await;
+        write_assignments(evaluator, assignments, now_ms).await;
+        if self.hints_enabled {
+            self.add_hints(&tenants, &mut enriched, assignments, settings, deadline, now_ms).await;
         }
         let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
-        marks.tidy(now_ms, settings.resend_delay_ms.max(interval_ms));
-        enriched.into_iter().map(|enriched| enriched.notice).collect()
+        assignments.evict_expired(now_ms, settings.resend_delay_ms.max(interval_ms));
+        enriched.into_iter().map(|enriched| enriched.notification).collect()
     }
 
     /// Returns the service graph if any of the alerts needs it.
@@ -90,19 +95,21 @@ impl AlertEnricher {
         &self,
         tenants: &[Tenant],
         enriched: &[EnrichedAlert],
-        marks: &IncidentAssignments,
+        assignments: &IncidentAssignments,
         now_ms: i64,
-    ) -> Option<Arc<Graph>> {
-        let has_place =
-            |enriched: &&EnrichedAlert| enriched.place.is_some() || pod(&enriched.alert).is_some();
-        let is_needed = enriched.iter().filter(has_place).any(|enriched| {
-            self.hints && enriched.is_firing
-                || self.labels && !marks.know(&enriched.alert, enriched.notice.starts_at_ms)
+    ) -> Option<Arc<ServiceGraph>> {
+        let has_service = |enriched: &&EnrichedAlert| {
+            enriched.service.is_some() || pod_name(&enriched.rule_labels).is_some()
+        };
+        let is_graph_needed = enriched.iter().filter(has_service).any(|enriched| {
+            self.hints_enabled && enriched.is_firing
+                || self.incidents_enabled
+                    && !assignments.is_assigned(&enriched.rule_labels, enriched.notification.starts_at_ms)
         });
-        if !is_needed {
+        if !is_graph_needed {
             return None;
         }
-        self.graph(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
+        self.service_graph(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
     }
 
     /// Returns the services of pods if any of the alerts names a pod.
@@ -111,53 +118,60 @@ impl AlertEnricher {
         tenants: &[Tenant],
         enriched: &[EnrichedAlert],
         now_ms: i64,
-    ) -> Option<Arc<Pods>> {
-        enriched.iter().find(|enriched| pod(&enriched.alert).is_some())?;
-        self.pods(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
+    ) -> Option<Arc<PodServices>> {
+        enriched.iter().find(|enriched| pod_name(&enriched.rule_labels).is_some())?;
+        self.pod_services(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
     }
 
     async fn add_hints(
         &self,
         tenants: &[Tenant],
         enriched: &mut [EnrichedAlert],
-        marks: &mut IncidentAssignments,
-        settings: &Settings,
-        until: Instant,
+        assignments: &mut IncidentAssignments,
+        settings: &EvaluationSettings,
+        deadline: Instant,
         now_ms: i64,
     ) {
         // Hints describe the time when an alert started firing, so each service is looked up once per alert.
         // The cause may be identified later, and is then looked up at the current time.
-        let mut at_ms: BTreeMap<&Place, i64> = BTreeMap::new();
+        let mut lookup_times: BTreeMap<&ServiceId, i64> = BTreeMap::new();
         for enriched in enriched.iter().filter(|enriched| enriched.is_firing) {
-            let known = marks.hints(&enriched.alert);
-            let begun = enriched.place.as_ref().map(|place| (place, enriched.notice.starts_at_ms));
-            let cause = enriched.cause.as_ref().map(|cause| (&cause.place, now_ms));
-            for (place, time_ms) in begun.into_iter().chain(cause) {
-                if !known.is_some_and(|known| known.contains_key(place)) {
-                    let latest = at_ms.entry(place).or_insert(time_ms);
+            let cached_hints = assignments.hints(&enriched.rule_labels);
+            let alert_service =
+                enriched.service.as_ref().map(|service| (service, enriched.notification.starts_at_ms));
+            let cause = enriched.cause.as_ref().map(|cause| (&cause.service_id, now_ms));
+            for (service, time_ms) in alert_service.into_iter().chain(cause) {
+                if !cached_hints.is_some_and(|cached_hints| cached_hints.contains_key(service)) {
+                    let latest = lookup_times.entry(service).or_insert(time_ms);
                     *latest = time_ms.max(*latest);
                 }
             }
         }
-        let looking = at_ms.into_iter().take(MAX_SERVICES).map(|(place, at_ms)| async move {
-            let question = Question {
+        let lookups = lookup_times.into_iter().take(MAX_SERVICES).map(|(service, time_ms)| async move {
+            let request = HintRequest {
                 tenants: tenants.to_vec(),
-                place: place.clone(),
-                at_ms,
-                lines: self.log_lines,
+                service_id: service.clone(),
+                time_ms,
+                log_lines: self.log_lines,
                 external_url: settings.external_url.clone(),
             };
-            Some((place.clone(), self.look(question, until).await?))
+            Some((service.clone(), self.service_hints(request, deadline).await?))
         });
-        let found: BTreeMap<Place, Arc<Hints>> = join_all(looking).await.into_iter().flatten().collect();
+        let hints_by_service: BTreeMap<ServiceId, Arc<ServiceHints>> =
+            join_all(lookups).await.into_iter().flatten().collect();
         for enriched in enriched {
-            let mark = marks.of(&enriched.alert, enriched.notice.starts_at_ms, now_ms, || None);
-            for place in enriched.places() {
-                if let Some(hints) = found.get(place) {
-                    mark.hints.entry(place.clone()).or_insert_with(|| Arc::clone(hints));
+            let assignment = assignments.get_or_assign(
+                &enriched.rule_labels,
+                enriched.notification.starts_at_ms,
+                now_ms,
+                || None,
+            );
+            for service in enriched.related_services() {
+                if let Some(hints) = hints_by_service.get(service) {
+                    assignment.hints.entry(service.clone()).or_insert_with(|| Arc::clone(hints));
                 }
             }
-            enriched.annotate(self, &mark.hints);
+            enriched.annotate(self, &assignment.hints);
         }
     }
 }
@@ -172,19 +186,21 @@ fn with_tenant_prefix(mut incident: Incident, tenant: &Tenant) -> Incident {
 
 /// Stores the incident labels for the next ruler of the group. A failed write is retried with the next
 /// notification.
-async fn write_marks(evaluation: &Evaluation, marks: &mut IncidentAssignments, now_ms: i64) {
-    let samples = marks.unwritten(now_ms);
+async fn write_assignments(evaluator: &GroupEvaluator, assignments: &mut IncidentAssignments, now_ms: i64) {
+    let samples = assignments.samples_to_write(now_ms);
     if samples.is_empty() {
         return;
     }
-    match timeout(WRITE_TIMEOUT, evaluation.write(samples)).await {
-        Ok(Ok(refused)) => {
-            marks.written(now_ms);
-            if let Some(why) = refused {
-                tracing::warn!(group = %evaluation.key, why, "the incidents of alerts cannot be kept");
+    match timeout(WRITE_TIMEOUT, evaluator.write(samples)).await {
+        Ok(Ok(rejection)) => {
+            assignments.mark_written(now_ms);
+            if let Some(reason) = rejection {
+                tracing::warn!(group = %evaluator.key, reason, "incident labels were rejected by storage");
             }
         }
-        Ok(Err(why)) => tracing::debug!(group = %evaluation.key, why, "the incidents of alerts wait"),
-        Err(_) => tracing::debug!(group = %evaluation.key, "the incidents of alerts take long to write"),
+        Ok(Err(reason)) => {
+            tracing::debug!(group = %evaluator.key, reason, "failed to store incident labels; will retry")
+        }
+        Err(_) => tracing::debug!(group = %evaluator.key, "timed out storing incident labels; will retry"),
     }
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use tricord_metadata_client::{Cluster, ErrorKind, RuleGroups, RuleKey, RuleLeases};
+use tricord_metadata_client::{ClusterHandle, ErrorKind, RuleGroups, RuleKey, RuleLeases};
 use tricord_rules::RuleGroup;
 use tricord_runtime::Shutdown;
 
-use crate::groups::{Error, GroupKey, GroupMap, GroupSet, Groups};
+use crate::groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ type ParsedGroups = BTreeMap<GroupKey, (u64, Arc<RuleGroup>)>;
 
 /// All rule groups of a cluster, and the leases of this process.
 pub struct ClusterGroupStore {
-    cluster: Cluster,
+    cluster: ClusterHandle,
     /// The HTTP address of this process, as `host:port`.
     own_address: String,
     scheme: &'static str,
@@ -43,7 +43,7 @@ struct StoredGroups {
 impl ClusterGroupStore {
     /// Creates an empty store. Other rulers reach this process at `scheme://own_address`.
     #[must_use]
-    pub fn new(cluster: Cluster, own_address: String, scheme: &'static str) -> Self {
+    pub fn new(cluster: ClusterHandle, own_address: String, scheme: &'static str) -> Self {
         Self {
             cluster,
             own_address,
@@ -62,19 +62,19 @@ impl ClusterGroupStore {
     }
 
     /// Reloads the stored groups whenever metadata reports a change, until shutdown.
-    pub(crate) async fn follow(&self, shutdown: &Shutdown) {
-        let mut changed = self.cluster.rules_changed();
-        let mut known = 0;
+    pub(crate) async fn watch_metadata(&self, shutdown: &Shutdown) {
+        let mut changed = self.cluster.subscribe_rules();
+        let mut loaded_revision = 0;
         while !shutdown.is_triggered() {
-            let newest = *changed.borrow_and_update();
-            let wait = match newest != known {
+            let latest_revision = *changed.borrow_and_update();
+            let wait = match latest_revision != loaded_revision {
                 true => match self.refresh().await {
                     Ok(()) => {
-                        known = newest;
+                        loaded_revision = latest_revision;
                         continue;
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "metadata does not tell its rules: those known go on");
+                        tracing::debug!(%error, "failed to load rule groups from metadata; keeping the current groups");
                         RETRY_DELAY
                     }
                 },
@@ -106,9 +106,11 @@ impl ClusterGroupStore {
 
     /// Starts requesting and renewing leases.
     pub(crate) fn acquire_leases(&self) {
-        match self.cluster.rule_leases(&self.own_address) {
+        match self.cluster.start_rule_leases(&self.own_address) {
             Ok(leases) => *self.leases.write() = Some(leases),
-            Err(error) => tracing::error!(%error, "no rules are evaluated here"),
+            Err(error) => {
+                tracing::error!(%error, "failed to request rule group leases; this process will not evaluate rules")
+            }
         }
     }
 
@@ -122,9 +124,9 @@ impl ClusterGroupStore {
 
     async fn refresh(&self) -> Result<(), tricord_metadata_client::Error> {
         let raw = self.cluster.rule_groups(METADATA_TIMEOUT).await?;
-        let former = self.stored.lock().parsed.clone();
+        let previous = self.stored.lock().parsed.clone();
         let groups = Arc::clone(&raw);
-        let parsed = tricord_runtime::blocking(move || parse_changed(&groups, former)).await;
+        let parsed = tricord_runtime::blocking(move || parse_changed(&groups, previous)).await;
         let mut stored = self.stored.lock();
         if stored.raw.revision > raw.revision {
             return Ok(());
@@ -145,35 +147,35 @@ impl ClusterGroupStore {
             drop(stored);
             // A group from a file overrides a stored group with the same key.
             groups.extend(self.files.read().iter().map(|(key, group)| (key.clone(), Arc::clone(group))));
-            let is_new = set.groups != groups;
-            if is_new {
+            let has_changed = set.groups != groups;
+            if has_changed {
                 *set = Arc::new(GroupSet { revision: set.revision + 1, groups });
             }
-            is_new
+            has_changed
         });
     }
 }
 
 /// Parses the groups in `raw`, reusing those in `former` whose revision is unchanged.
-fn parse_changed(raw: &RuleGroups, mut former: ParsedGroups) -> ParsedGroups {
-    let mut all = ParsedGroups::new();
+fn parse_changed(raw: &RuleGroups, mut previous: ParsedGroups) -> ParsedGroups {
+    let mut parsed_groups = ParsedGroups::new();
     for (key, group) in &raw.groups {
         let (tenant, namespace) = (key.tenant.clone(), key.namespace.to_string());
         let key = GroupKey { tenant, namespace, name: key.group.to_string() };
-        let known = former.remove(&key).filter(|(revision, _)| *revision == group.revision);
-        let read = known.or_else(|| match RuleGroup::read(&group.text) {
-            Ok(read) => Some((group.revision, Arc::new(read))),
+        let cached = previous.remove(&key).filter(|(revision, _)| *revision == group.revision);
+        let parsed = cached.or_else(|| match RuleGroup::parse(&group.text) {
+            Ok(parsed) => Some((group.revision, Arc::new(parsed))),
             Err(errors) => {
-                let why = errors.first().map(ToString::to_string).unwrap_or_default();
-                tracing::error!(group = %key, why, "a group of rules cannot be read by this build, and is left out");
+                let reason = errors.first().map(ToString::to_string).unwrap_or_default();
+                tracing::error!(group = %key, reason, "skipping a stored rule group that this version cannot parse");
                 None
             }
         });
-        if let Some(read) = read {
-            all.insert(key, read);
+        if let Some(parsed) = parsed {
+            parsed_groups.insert(key, parsed);
         }
     }
-    all
+    parsed_groups
 }
 
 fn rule_key(key: &GroupKey) -> RuleKey {
@@ -181,8 +183,8 @@ fn rule_key(key: &GroupKey) -> RuleKey {
 }
 
 #[async_trait::async_trait]
-impl Groups for ClusterGroupStore {
-    async fn all(&self) -> Result<Arc<GroupSet>, Error> {
+impl GroupStore for ClusterGroupStore {
+    async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError> {
         Ok(Arc::clone(&self.all.borrow()))
     }
 
@@ -196,24 +198,28 @@ impl Groups for ClusterGroupStore {
         Some(format!("{}://{address}", self.scheme))
     }
 
-    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), Error> {
-        let is_same = |of: &GroupKey| of.tenant == key.tenant && of.namespace == key.namespace;
-        if self.files.read().keys().any(is_same) {
+    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), GroupStoreError> {
+        let is_same_namespace =
+            |other: &GroupKey| other.tenant == key.tenant && other.namespace == key.namespace;
+        if self.files.read().keys().any(is_same_namespace) {
             let text = format!(
-                "namespace {:?} is a file that --rule-files names: change its rules there",
+                "namespace {:?} is a file loaded with --rule-files; edit the file to change its rules",
                 key.namespace
             );
-            return Err(Error::ReadOnly(text));
+            return Err(GroupStoreError::ReadOnly(text));
         }
         let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
-        let text = text.map_err(|error| Error::Refused(error.to_string()))?;
-        let put = self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), METADATA_TIMEOUT).await;
-        put.map_err(|error| match error.kind {
-            ErrorKind::Invalid | ErrorKind::Limit | ErrorKind::Conflict => Error::Refused(error.message),
-            _ => Error::Unavailable(error.message),
+        let text = text.map_err(|error| GroupStoreError::Rejected(error.to_string()))?;
+        let result =
+            self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), METADATA_TIMEOUT).await;
+        result.map_err(|error| match error.kind {
+            ErrorKind::Invalid | ErrorKind::Limit | ErrorKind::Conflict => {
+                GroupStoreError::Rejected(error.message)
+            }
+            _ => GroupStoreError::Unavailable(error.message),
         })?;
         // The next read must see the change.
-        self.refresh().await.map_err(|error| Error::Unavailable(error.message))
+        self.refresh().await.map_err(|error| GroupStoreError::Unavailable(error.message))
     }
 
     fn is_writable(&self) -> bool {

@@ -40,13 +40,13 @@ pub struct GroupSet {
 
 /// An error from reading or changing rule groups.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum GroupStoreError {
     /// The group cannot be changed through the API.
     #[error("{0}")]
     ReadOnly(String),
     /// The change is invalid, and retrying will not help.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The store is temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
@@ -54,12 +54,12 @@ pub enum Error {
 
 /// Provides the rule groups and determines which of them this process evaluates.
 #[async_trait::async_trait]
-pub trait Groups: Send + Sync + 'static {
+pub trait GroupStore: Send + Sync + 'static {
     /// Returns a snapshot of all groups. The ruler calls this every second, so it must be cheap.
     ///
     /// # Errors
     /// [`GroupStoreError::Unavailable`]. The ruler then keeps evaluating its current groups.
-    async fn all(&self) -> Result<Arc<GroupSet>, Error>;
+    async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError>;
 
     /// Returns the expiry time of this process's lease on a group, or `None` if it has no lease. Only the
     /// lease holder may evaluate the group and write its results.
@@ -75,7 +75,7 @@ pub trait Groups: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`GroupStoreError`].
-    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), Error>;
+    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), GroupStoreError>;
 
     /// Returns whether `put` is supported. The API exposes this, so that clients know whether to offer
     /// editing.

@@ -37,23 +37,23 @@ use std::time::Duration;
 use axum::Router;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tricord_rules::{RuleGroup, Settings};
+use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
-pub use api::ConfigurationOf;
-pub use config::{Config, ServiceNotes};
-pub use context::Deps;
+pub use api::ApiFlavor;
+pub use config::{Config, ServiceAnnotations};
+pub use context::RulerDeps;
 pub use group_store::ClusterGroupStore;
-pub use groups::{Error, GroupKey, GroupMap, GroupSet, Groups};
-pub use outside::{Failure, Queries, Store, Trace};
+pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
+pub use outside::{BackendError, QueryBackend, SampleWriter, TraceMatch};
 pub use rule_files::parse_rule_files;
 
 use context::RulerContext;
 use enrichment::AlertEnricher;
-use runner::Runner;
+use runner::GroupRunner;
 
 /// Poll interval for rule group changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const GROUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to the ruler. Clones share the same state.
 #[derive(Clone)]
@@ -67,16 +67,20 @@ impl Ruler {
     ///
     /// # Errors
     /// If a setting in `config` is invalid.
-    pub fn new(config: &Config, deps: Deps) -> Result<Self, String> {
+    pub fn new(config: &Config, deps: RulerDeps) -> Result<Self, String> {
         config.check()?;
         let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.queries)));
         Ok(Self { context: Arc::new(RulerContext::new(config, deps)), enricher })
     }
 
     /// Sets the external URL and labels for templates and notifications. They apply from the next evaluation.
-    pub fn introduce(&self, external_url: &str, external_labels: &BTreeMap<String, String>) {
+    pub fn set_external_url_and_labels(
+        &self,
+        external_url: &str,
+        external_labels: &BTreeMap<String, String>,
+    ) {
         let mut settings = self.context.settings.write();
-        let mut next = Settings::clone(&settings);
+        let mut next = EvaluationSettings::clone(&settings);
         next.external_url.clear();
         next.external_url.push_str(external_url);
         next.external_labels.clone_from(external_labels);
@@ -92,8 +96,8 @@ impl Ruler {
     }
 
     /// Returns the routes that list and change rule groups, relative to the `…/rules` prefix.
-    pub fn configuration_routes(&self, of: ConfigurationOf) -> Router {
-        api::configuration_routes(self.context.clone(), of)
+    pub fn configuration_routes(&self, flavor: ApiFlavor) -> Router {
+        api::configuration_routes(self.context.clone(), flavor)
     }
 
     /// Adds the routes outside the Prometheus and Loki API prefixes to the root router.
@@ -104,8 +108,8 @@ impl Ruler {
     /// Runs the ruler until shutdown: follows `store`, evaluates the groups leased to this process and sends
     /// alerts.
     ///
-    /// `store` must be the value passed as [`Deps::groups`]. No leases are requested until a group exists. At
-    /// that point a hint is logged unless `has_alertmanagers` is set.
+    /// `store` must be the value passed as [`RulerDeps::groups`]. No leases are requested until a group
+    /// exists. At that point a hint is logged unless `has_alertmanagers` is set.
     pub async fn run_in_cluster(
         &self,
         store: &ClusterGroupStore,
@@ -115,7 +119,9 @@ impl Ruler {
         let evaluate_and_send = async {
             store.wait_for_any(shutdown).await;
             if !has_alertmanagers && !shutdown.is_triggered() {
-                tracing::info!("alerts are sent to nobody: say with --alertmanager URL who gets them");
+                tracing::info!(
+                    "no Alertmanager is configured, so alerts are not sent; set --alertmanager URL"
+                );
             }
             store.wait_for_placement(shutdown).await;
             if shutdown.is_triggered() {
@@ -131,7 +137,7 @@ impl Ruler {
             };
             tokio::join!(evaluate, self.context.sender.run(stop_sender.clone()));
         };
-        tokio::join!(evaluate_and_send, store.follow(shutdown));
+        tokio::join!(evaluate_and_send, store.watch_metadata(shutdown));
     }
 
     /// Evaluates groups until shutdown.
@@ -140,9 +146,9 @@ impl Ruler {
         let mut running: BTreeMap<GroupKey, watch::Sender<Option<Arc<RuleGroup>>>> = BTreeMap::new();
         let mut revision = None;
         while !shutdown.is_triggered() {
-            while let Some(ended) = runners.try_join_next() {
-                if let Err(error) = ended {
-                    tracing::error!(%error, "the evaluation of a group broke off, and begins anew: this is a bug");
+            while let Some(joined) = runners.try_join_next() {
+                if let Err(error) = joined {
+                    tracing::error!(%error, "rule group task panicked and will be restarted; this is a bug");
                 }
             }
             let count = running.len();
@@ -151,25 +157,25 @@ impl Ruler {
                 Ok(set) if revision != Some(set.revision) || running.len() != count => {
                     revision = Some(set.revision);
                     running.retain(|key, runner| {
-                        let is_there = set.groups.contains_key(key);
-                        if !is_there {
+                        let still_exists = set.groups.contains_key(key);
+                        if !still_exists {
                             runner.send_replace(None);
                         }
-                        is_there
+                        still_exists
                     });
                     for (key, group) in &set.groups {
                         if let Some(runner) = running.get(key) {
-                            runner.send_if_modified(|known| {
-                                let is_new = known.as_ref() != Some(group);
-                                if is_new {
-                                    *known = Some(Arc::clone(group));
+                            runner.send_if_modified(|current| {
+                                let has_changed = current.as_ref() != Some(group);
+                                if has_changed {
+                                    *current = Some(Arc::clone(group));
                                 }
-                                is_new
+                                has_changed
                             });
                             continue;
                         }
                         let (sender, definition) = watch::channel(Some(Arc::clone(group)));
-                        let runner = Runner::new(
+                        let runner = GroupRunner::new(
                             self.context.clone(),
                             self.enricher.clone(),
                             key.clone(),
@@ -181,9 +187,11 @@ impl Ruler {
                     }
                 }
                 Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "groups of rules cannot be read: those known go on"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to read rule groups; keeping the current groups")
+                }
             }
-            let _ = tokio::time::timeout(LOOK_EVERY, shutdown.cancelled()).await;
+            let _ = tokio::time::timeout(GROUP_POLL_INTERVAL, shutdown.cancelled()).await;
         }
         while runners.join_next().await.is_some() {}
     }

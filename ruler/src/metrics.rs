@@ -10,32 +10,32 @@ use prometheus_client::metrics::gauge::Gauge;
 use crate::groups::GroupKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Label {
+struct GroupLabels {
     rule_group: String,
     tenant: String,
 }
 
-type Counters = Family<Label, Counter>;
-type Gauges = Family<Label, Gauge<f64, AtomicU64>>;
+type CounterFamily = Family<GroupLabels, Counter>;
+type GaugeFamily = Family<GroupLabels, Gauge<f64, AtomicU64>>;
 
 /// The metric families for all rule groups.
-pub(crate) struct Metrics {
-    evaluations: Counters,
-    failures: Counters,
-    iterations: Counters,
-    missed: Counters,
-    late: Counters,
-    behind: Gauges,
-    duration: Gauges,
-    interval: Gauges,
-    rules: Gauges,
-    samples: Gauges,
-    time: Gauges,
+pub(crate) struct RulerMetrics {
+    evaluations: CounterFamily,
+    failures: CounterFamily,
+    iterations: CounterFamily,
+    missed: CounterFamily,
+    caught_up: CounterFamily,
+    overdue: GaugeFamily,
+    duration: GaugeFamily,
+    interval: GaugeFamily,
+    rules: GaugeFamily,
+    samples: GaugeFamily,
+    last_evaluation_time: GaugeFamily,
 }
 
 /// The metrics of one rule group. The default value is not registered, so it exports nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Meter {
+pub(crate) struct GroupMetrics {
     /// Evaluations of individual rules. `failures` counts the subset that failed.
     pub(crate) evaluations: Counter,
     pub(crate) failures: Counter,
@@ -43,89 +43,91 @@ pub(crate) struct Meter {
     pub(crate) iterations: Counter,
     pub(crate) missed: Counter,
     /// Group evaluations that were completed while catching up.
-    pub(crate) late: Counter,
-    pub(crate) behind: Gauge<f64, AtomicU64>,
+    pub(crate) caught_up: Counter,
+    pub(crate) overdue: Gauge<f64, AtomicU64>,
     pub(crate) duration: Gauge<f64, AtomicU64>,
     pub(crate) interval: Gauge<f64, AtomicU64>,
     pub(crate) rules: Gauge<f64, AtomicU64>,
     pub(crate) samples: Gauge<f64, AtomicU64>,
-    pub(crate) time: Gauge<f64, AtomicU64>,
+    pub(crate) last_evaluation_time: Gauge<f64, AtomicU64>,
 }
 
-impl Metrics {
+impl RulerMetrics {
     pub(crate) fn new(metrics: &tricord_runtime::Metrics) -> Self {
         let counter = |name: &str, help: &str| metrics.family(name, help);
         let gauge = |name: &str, help: &str| metrics.family(name, help);
         Self {
-            evaluations: counter("prometheus_rule_evaluations_total", "Rules that were evaluated"),
-            failures: counter(
-                "prometheus_rule_evaluation_failures_total",
-                "Evaluations of rules that failed",
-            ),
-            iterations: counter(
-                "prometheus_rule_group_iterations_total",
-                "Rounds of a group that are complete",
-            ),
+            evaluations: counter("prometheus_rule_evaluations_total", "Rule evaluations"),
+            failures: counter("prometheus_rule_evaluation_failures_total", "Rule evaluations that failed"),
+            iterations: counter("prometheus_rule_group_iterations_total", "Completed rule group evaluations"),
             missed: counter(
                 "prometheus_rule_group_iterations_missed_total",
-                "Rounds of a group that were missed and are too old to be made up for",
+                "Rule group evaluations that were skipped because they were too old or the group was \
+                 too slow to catch up",
             ),
-            late: counter("tricord_rule_group_late_rounds_total", "Rounds of a group that were made up for"),
-            behind: gauge(
+            caught_up: counter(
+                "tricord_rule_group_late_rounds_total",
+                "Rule group evaluations that were completed late, while catching up",
+            ),
+            overdue: gauge(
                 "tricord_rule_group_rounds_behind",
-                "Rounds of a group that are due and not complete",
+                "Rule group evaluations that are due but not yet complete",
             ),
             duration: gauge(
                 "prometheus_rule_group_last_duration_seconds",
-                "How long the last round of a group took",
+                "Duration of the last rule group evaluation",
             ),
-            interval: gauge(
-                "prometheus_rule_group_interval_seconds",
-                "The time between two rounds of a group",
-            ),
-            rules: gauge("prometheus_rule_group_rules", "The rules of a group"),
+            interval: gauge("prometheus_rule_group_interval_seconds", "Evaluation interval of a rule group"),
+            rules: gauge("prometheus_rule_group_rules", "Number of rules in a rule group"),
             samples: gauge(
                 "prometheus_rule_group_last_evaluation_samples",
-                "Samples that the last round of a group wrote",
+                "Samples written by the last rule group evaluation",
             ),
-            time: gauge(
+            last_evaluation_time: gauge(
                 "prometheus_rule_group_last_evaluation_timestamp_seconds",
-                "When the last round of a group was evaluated",
+                "Start time of the last rule group evaluation",
             ),
         }
     }
 
     /// Returns the metrics of a group, creating them if needed.
-    pub(crate) fn of(&self, key: &GroupKey) -> Meter {
-        let label = label(key);
-        Meter {
-            evaluations: self.evaluations.get_or_create_owned(&label),
-            failures: self.failures.get_or_create_owned(&label),
-            iterations: self.iterations.get_or_create_owned(&label),
-            missed: self.missed.get_or_create_owned(&label),
-            late: self.late.get_or_create_owned(&label),
-            behind: self.behind.get_or_create_owned(&label),
-            duration: self.duration.get_or_create_owned(&label),
-            interval: self.interval.get_or_create_owned(&label),
-            rules: self.rules.get_or_create_owned(&label),
-            samples: self.samples.get_or_create_owned(&label),
-            time: self.time.get_or_create_owned(&label),
+    pub(crate) fn for_group(&self, key: &GroupKey) -> GroupMetrics {
+        let labels = group_labels(key);
+        GroupMetrics {
+            evaluations: self.evaluations.get_or_create_owned(&labels),
+            failures: self.failures.get_or_create_owned(&labels),
+            iterations: self.iterations.get_or_create_owned(&labels),
+            missed: self.missed.get_or_create_owned(&labels),
+            caught_up: self.caught_up.get_or_create_owned(&labels),
+            overdue: self.overdue.get_or_create_owned(&labels),
+            duration: self.duration.get_or_create_owned(&labels),
+            interval: self.interval.get_or_create_owned(&labels),
+            rules: self.rules.get_or_create_owned(&labels),
+            samples: self.samples.get_or_create_owned(&labels),
+            last_evaluation_time: self.last_evaluation_time.get_or_create_owned(&labels),
         }
     }
 
     /// Removes the metrics of a group that this process no longer evaluates.
-    pub(crate) fn forget(&self, key: &GroupKey) {
-        let label = label(key);
-        for counters in [&self.evaluations, &self.failures, &self.iterations, &self.missed, &self.late] {
-            counters.remove(&label);
+    pub(crate) fn remove_group(&self, key: &GroupKey) {
+        let labels = group_labels(key);
+        for counters in [&self.evaluations, &self.failures, &self.iterations, &self.missed, &self.caught_up] {
+            counters.remove(&labels);
         }
-        let gauges = [&self.behind, &self.duration, &self.interval, &self.rules, &self.samples, &self.time];
+        let gauges = [
+            &self.overdue,
+            &self.duration,
+            &self.interval,
+            &self.rules,
+            &self.samples,
+            &self.last_evaluation_time,
+        ];
         for gauges in gauges {
-            gauges.remove(&label);
+            gauges.remove(&labels);
         }
     }
 }
 
-fn label(key: &GroupKey) -> Label {
-    Label { rule_group: key.to_string(), tenant: key.tenant.to_string() }
+fn group_labels(key: &GroupKey) -> GroupLabels {
+    GroupLabels { rule_group: key.to_string(), tenant: key.tenant.to_string() }
 }

@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tricord_model::{Labels, Sample, Tenant};
-use tricord_promql::value::{Grid, QueryValue};
-use tricord_rules::Expression;
+use tricord_promql::value::{EvalGrid, QueryValue};
+use tricord_rules::RuleExpression;
 
 /// A failed query or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum BackendError {
     /// Some data is unreachable or a node is overloaded. A retry may succeed.
     #[error("{0}")]
-    Passing(String),
+    Transient(String),
     /// The operation timed out.
     #[error("{0}")]
-    Slow(String),
+    Timeout(String),
     /// A retry would fail in the same way.
     #[error("{0}")]
-    Lasting(String),
+    Permanent(String),
 }
 
 /// Executes the ruler's queries.
 #[async_trait::async_trait]
-pub trait Queries: Send + Sync + 'static {
+pub trait QueryBackend: Send + Sync + 'static {
     /// Evaluates an expression at each step of `grid`. A partial result must be returned as an error, and all
     /// previously acknowledged writes must be visible.
     ///
@@ -33,41 +33,41 @@ pub trait Queries: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`BackendError`].
-    async fn ask(
+    async fn evaluate_query(
         &self,
         tenants: &[Tenant],
-        expression: &Expression,
-        grid: Grid,
-    ) -> Result<QueryValue, Failure>;
+        expression: &RuleExpression,
+        grid: EvalGrid,
+    ) -> Result<QueryValue, BackendError>;
 
     /// Returns the newest traces that match a TraceQL query within `range_ms`, at most `limit`.
     ///
     /// # Errors
     /// See [`BackendError`].
-    async fn traces(
+    async fn search_traces(
         &self,
         tenants: &[Tenant],
         query: &str,
-        time_ms: Range<i64>,
+        range_ms: Range<i64>,
         limit: u32,
-    ) -> Result<Vec<Trace>, Failure>;
+    ) -> Result<Vec<TraceMatch>, BackendError>;
 
     /// Returns the newest log lines that match a LogQL query within `range_ms`, at most `limit`.
     ///
     /// # Errors
     /// See [`BackendError`].
-    async fn lines(
+    async fn search_logs(
         &self,
         tenants: &[Tenant],
         query: &str,
-        time_ms: Range<i64>,
+        range_ms: Range<i64>,
         limit: u32,
-    ) -> Result<Vec<String>, Failure>;
+    ) -> Result<Vec<String>, BackendError>;
 }
 
 /// A trace in a search result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trace {
+pub struct TraceMatch {
     /// The trace ID in hexadecimal.
     pub id: String,
     /// The duration of the trace in milliseconds.
@@ -78,12 +78,15 @@ pub struct Trace {
 
 /// Writes rule results.
 #[async_trait::async_trait]
-pub trait Store: Send + Sync + 'static {
+pub trait SampleWriter: Send + Sync + 'static {
     /// Writes samples with their series labels. On success they are durable, and writing them again has no
     /// effect. Returns the reason if some samples were permanently rejected.
     ///
     /// # Errors
     /// See [`BackendError`].
-    async fn write(&self, tenant: &Tenant, samples: Vec<(Labels, Sample)>)
-    -> Result<Option<String>, Failure>;
+    async fn write(
+        &self,
+        tenant: &Tenant,
+        samples: Vec<(Labels, Sample)>,
+    ) -> Result<Option<String>, BackendError>;
 }

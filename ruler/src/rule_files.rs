@@ -17,12 +17,12 @@ pub fn parse_rule_files(texts: &BTreeMap<(Tenant, PathBuf), String>) -> Result<G
     let mut groups = GroupMap::new();
     for ((tenant, path), text) in texts {
         let namespace = path.display().to_string();
-        let file = RuleFile::read(text, ReadOptions::default()).map_err(|errors| {
+        let file = RuleFile::parse(text, ReadOptions::default()).map_err(|errors| {
             let errors: Vec<String> = errors.iter().map(|error| format!("{namespace}:{error}")).collect();
             errors.join("\n")
         })?;
         if file.has_more_documents {
-            tracing::warn!(file = namespace, "only the first YAML document of a file with rules is read");
+            tracing::warn!(file = namespace, "ignoring all but the first YAML document in a rule file");
         }
         for group in file.groups {
             let (tenant, namespace, name) = (tenant.clone(), namespace.clone(), group.name.clone());

@@ -8,22 +8,24 @@ use std::time::{Duration, Instant};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::sync::watch;
 use tricord_model::{Labels, STALE_NAN, Sample};
-use tricord_rules::{Dependencies, GroupState, RuleGroup, Schedule, Settings, may_go_by_range};
+use tricord_rules::{
+    EvaluationSettings, GroupSchedule, GroupState, RuleDependencies, RuleGroup, supports_range_evaluation,
+};
 use tricord_runtime::{Shutdown, now_ms};
 
 use crate::context::RulerContext;
 use crate::enrichment::{AlertEnricher, IncidentAssignments};
 use crate::groups::GroupKey;
-use crate::metrics::Meter;
-use crate::outside::Failure;
-use crate::recover::Recovered;
-use crate::round::{Evaluation, Round};
-use crate::seen::{Known, Ran, Seen};
+use crate::metrics::GroupMetrics;
+use crate::outside::BackendError;
+use crate::recover::RecoveredGroup;
+use crate::round::{EvaluationProgress, GroupEvaluator};
+use crate::seen::{EvaluationStats, GroupStatus, GroupStatusCell};
 
 /// Maximum number of missed evaluations that one range query covers.
-const MAX_ROUNDS: usize = 100;
+const MAX_CATCH_UP_BATCH: usize = 100;
 /// The longest sleep before the schedule is checked again, because the wall clock can jump.
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(500))
@@ -31,42 +33,42 @@ const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .without_max_times();
 
 /// Runs a rule group until the group is removed or the process shuts down.
-pub(crate) struct Runner {
-    evaluation: Evaluation,
+pub(crate) struct GroupRunner {
+    evaluator: GroupEvaluator,
     enricher: Arc<AlertEnricher>,
     definition: watch::Receiver<Option<Arc<RuleGroup>>>,
-    seen: Arc<Seen>,
+    status_cell: Arc<GroupStatusCell>,
     shutdown: Shutdown,
     backoff: ExponentialBackoff,
-    told: Option<String>,
+    last_logged_error: Option<String>,
 }
 
 /// The state of a group while this process holds its lease.
-struct Running {
+struct ActiveGroup {
     state: Arc<GroupState>,
-    settings: Arc<Settings>,
-    plan: Dependencies,
+    settings: Arc<EvaluationSettings>,
+    dependencies: RuleDependencies,
     /// Whether missed evaluations can be caught up with range queries.
-    by_range: bool,
+    supports_range: bool,
     /// The number of evaluations in the next range query. It doubles after a success and halves after a
     /// permanent error or timeout.
-    at_once: usize,
+    batch_size: usize,
     /// Whether the last range query timed out.
-    is_slow: bool,
-    schedule: Schedule,
+    range_timed_out: bool,
+    schedule: GroupSchedule,
     /// The time of the last evaluation that `state` reflects.
-    done_ms: i64,
+    last_eval_ms: i64,
     /// The time of the last evaluation whose results were already stored at recovery.
     stored_until_ms: i64,
     /// The progress of the next evaluation, if an earlier attempt failed.
-    round: Round,
+    progress: EvaluationProgress,
     /// Whether the last evaluation was so slow that the group could never catch up.
-    is_too_much: bool,
+    is_overloaded: bool,
     /// The incident labels and hints that the group's alerts were sent with.
-    marks: IncidentAssignments,
+    assignments: IncidentAssignments,
 }
 
-impl Runner {
+impl GroupRunner {
     pub(crate) fn new(
         context: Arc<RulerContext>,
         enricher: Arc<AlertEnricher>,
@@ -74,37 +76,46 @@ impl Runner {
         definition: watch::Receiver<Option<Arc<RuleGroup>>>,
         shutdown: Shutdown,
     ) -> Self {
-        let seen = context.see(&key);
-        let evaluation = Evaluation { context, key, meter: Meter::default() };
-        Self { evaluation, enricher, definition, seen, shutdown, backoff: BACKOFF.build(), told: None }
+        let status_cell = context.register_group(&key);
+        let evaluator = GroupEvaluator { context, key, metrics: GroupMetrics::default() };
+        Self {
+            evaluator,
+            enricher,
+            definition,
+            status_cell,
+            shutdown,
+            backoff: BACKOFF.build(),
+            last_logged_error: None,
+        }
     }
 
     pub(crate) async fn run(mut self) {
-        let mut running: Option<Running> = None;
+        let mut active: Option<ActiveGroup> = None;
         while !self.shutdown.is_triggered() {
             let Some(group) = self.definition.borrow_and_update().clone() else { break };
-            if !self.evaluation.may_write() {
+            if !self.evaluator.has_lease() {
                 // Another ruler may be evaluating the group, so the local state is out of date.
-                if running.take().is_some() {
-                    self.evaluation.context.metrics.forget(&self.evaluation.key);
+                if active.take().is_some() {
+                    self.evaluator.context.metrics.remove_group(&self.evaluator.key);
                 }
-                self.seen.set(None);
-                self.pause(Duration::from_secs(1)).await;
+                self.status_cell.set(None);
+                self.sleep_or_wake(Duration::from_secs(1)).await;
                 continue;
             }
-            let settings = self.evaluation.context.settings();
-            let mut group = match running.take() {
-                Some(mut known) => {
-                    if known.follow(&self.evaluation, group, settings) {
-                        self.show(&known, Ran::default());
+            let settings = self.evaluator.context.settings();
+            let mut group = match active.take() {
+                Some(mut existing) => {
+                    if existing.apply_changes(&self.evaluator, group, settings) {
+                        self.publish_status(&existing, EvaluationStats::default());
                     }
-                    known
+                    existing
                 }
-                None => match self.begin(group, settings).await {
-                    Ok(begun) => begun,
+                None => match self.recover_group(group, settings).await {
+                    Ok(recovered_group) => recovered_group,
                     Err(error) => {
-                        let wait = self.failed(&format!("its state cannot be read back: {error}"));
-                        self.pause(wait).await;
+                        let wait =
+                            self.record_failure(&format!("failed to recover the group's state: {error}"));
+                        self.sleep_or_wake(wait).await;
                         continue;
                     }
                 },
@@ -115,21 +126,21 @@ impl Runner {
                 wait = self.step(&mut group) => wait,
                 () = shutdown.cancelled() => break,
             };
-            running = Some(group);
-            self.pause(wait).await;
+            active = Some(group);
+            self.sleep_or_wake(wait).await;
         }
-        if let Some(running) = running.filter(|_| !self.shutdown.is_triggered()) {
-            self.end(running).await;
+        if let Some(active) = active.filter(|_| !self.shutdown.is_triggered()) {
+            self.mark_series_stale(active).await;
         }
-        self.evaluation.context.forget(&self.evaluation.key, &self.seen);
+        self.evaluator.context.unregister_group(&self.evaluator.key, &self.status_cell);
     }
 
     /// Sleeps for `wait`, but at most [`MAX_SLEEP`]. Wakes early on shutdown or if the group definition
     /// changes.
-    async fn pause(&mut self, wait: Duration) {
+    async fn sleep_or_wake(&mut self, wait: Duration) {
         if !wait.is_zero() {
             tokio::select! {
-                () = tokio::time::sleep(wait.min(MAX_PAUSE)) => {}
+                () = tokio::time::sleep(wait.min(MAX_SLEEP)) => {}
                 _ = self.definition.changed() => {}
                 () = self.shutdown.cancelled() => {}
             }
@@ -137,256 +148,280 @@ impl Runner {
     }
 
     /// Logs an error unless it repeats the previous one. Returns the delay before the next attempt.
-    fn failed(&mut self, why: &str) -> Duration {
-        if self.told.as_deref() != Some(why) {
-            tracing::warn!(group = %self.evaluation.key, why, "a group of rules waits, and goes on where it is");
-            self.told = Some(why.to_owned());
+    fn record_failure(&mut self, reason: &str) -> Duration {
+        if self.last_logged_error.as_deref() != Some(reason) {
+            tracing::warn!(group = %self.evaluator.key, reason, "rule group evaluation failed; will retry from the same point");
+            self.last_logged_error = Some(reason.to_owned());
         }
         self.backoff.next().unwrap_or(MAX_BACKOFF)
     }
 
-    fn succeeded(&mut self) {
-        (self.backoff, self.told) = (BACKOFF.build(), None);
+    fn reset_backoff(&mut self) {
+        (self.backoff, self.last_logged_error) = (BACKOFF.build(), None);
     }
 
-    async fn begin(&mut self, group: Arc<RuleGroup>, settings: Arc<Settings>) -> Result<Running, Failure> {
-        let schedule = schedule(&self.evaluation.key, &group, &settings);
-        let recovered = self.evaluation.recover(&group, &settings, &schedule, now_ms()).await?;
-        let Recovered { state, done_ms, stored_until_ms } = recovered;
-        let marks = self
+    async fn recover_group(
+        &mut self,
+        group: Arc<RuleGroup>,
+        settings: Arc<EvaluationSettings>,
+    ) -> Result<ActiveGroup, BackendError> {
+        let schedule = schedule(&self.evaluator.key, &group, &settings);
+        let recovered = self.evaluator.recover(&group, &settings, &schedule, now_ms()).await?;
+        let RecoveredGroup { state, last_eval_ms, stored_until_ms } = recovered;
+        let assignments = self
             .enricher
-            .restore_assignments(&self.evaluation, &state, done_ms, stored_until_ms, now_ms())
+            .restore_assignments(&self.evaluator, &state, last_eval_ms, stored_until_ms, now_ms())
             .await?;
-        self.evaluation.meter = self.evaluation.context.metrics.of(&self.evaluation.key);
-        let running = Running {
+        self.evaluator.metrics = self.evaluator.context.metrics.for_group(&self.evaluator.key);
+        let active = ActiveGroup {
             state: Arc::new(state),
             settings,
-            plan: Dependencies::of(&group),
-            by_range: may_go_by_range(&group),
-            at_once: MAX_ROUNDS,
-            is_slow: false,
+            dependencies: RuleDependencies::from_group(&group),
+            supports_range: supports_range_evaluation(&group),
+            batch_size: MAX_CATCH_UP_BATCH,
+            range_timed_out: false,
             schedule,
-            done_ms,
+            last_eval_ms,
             stored_until_ms,
-            round: Round::default(),
-            is_too_much: false,
-            marks,
+            progress: EvaluationProgress::default(),
+            is_overloaded: false,
+            assignments,
         };
-        running.note(&self.evaluation);
-        Ok(running)
+        active.update_config_metrics(&self.evaluator);
+        Ok(active)
     }
 
     /// Runs the next due evaluation or batch of evaluations. Returns how long to wait before the next call.
-    async fn step(&mut self, group: &mut Running) -> Duration {
+    async fn step(&mut self, group: &mut ActiveGroup) -> Duration {
         let now_ms = now_ms();
         let latest_ms = group.schedule.at_or_before(now_ms);
-        group.give_up(&self.evaluation, now_ms);
-        let next_ms = group.schedule.after(group.done_ms);
-        let due = group.schedule.count(group.done_ms, latest_ms);
-        self.evaluation.meter.behind.set(due as f64);
+        group.skip_expired(&self.evaluator, now_ms);
+        let next_ms = group.schedule.after(group.last_eval_ms);
+        let due = group.schedule.count_between(group.last_eval_ms, latest_ms);
+        self.evaluator.metrics.overdue.set(due as f64);
         if next_ms > now_ms {
             return Duration::from_millis(next_ms.abs_diff(now_ms));
         }
-        let is_late = due > 1;
-        let context = Arc::clone(&self.evaluation.context);
-        let mut turn = pin!(context.late.acquire());
-        let _late = loop {
-            if !is_late {
+        let is_catching_up = due > 1;
+        let context = Arc::clone(&self.evaluator.context);
+        let mut permit = pin!(context.catch_up_permits.acquire());
+        let _catch_up_permit = loop {
+            if !is_catching_up {
                 break None;
             }
             tokio::select! {
-                turn = &mut turn => break turn.ok(),
+                permit = &mut permit => break permit.ok(),
                 // Keep resending firing alerts while waiting for the permit.
-                () = tokio::time::sleep(MAX_PAUSE) => if group.is_read_back() {
-                    self.notify(group, tricord_runtime::now_ms()).await;
+                () = tokio::time::sleep(MAX_SLEEP) => if group.is_replay_complete() {
+                    self.send_alerts(group, tricord_runtime::now_ms()).await;
                 },
             }
         };
         let is_stored = next_ms <= group.stored_until_ms;
-        let (began, began_ms) = (Instant::now(), now_ms);
-        let many = group.many(next_ms, due, is_stored);
-        let result = if many.len() > 1 {
-            match self.evaluation.rounds(&mut group.state, &group.plan, &many, is_stored).await {
+        let (started, started_ms) = (Instant::now(), now_ms);
+        let batch = group.next_batch(next_ms, due, is_stored);
+        let result = if batch.len() > 1 {
+            match self
+                .evaluator
+                .evaluate_range(&mut group.state, &group.dependencies, &batch, is_stored)
+                .await
+            {
                 Ok(()) => {
-                    (group.at_once, group.is_slow) = ((group.at_once * 2).min(MAX_ROUNDS), false);
-                    Ok(many.last().copied().unwrap_or(next_ms))
+                    (group.batch_size, group.range_timed_out) =
+                        ((group.batch_size * 2).min(MAX_CATCH_UP_BATCH), false);
+                    Ok(batch.last().copied().unwrap_or(next_ms))
                 }
-                Err(Failure::Passing(why)) => Err(why),
+                Err(BackendError::Transient(reason)) => Err(reason),
                 Err(failure) => {
-                    (group.at_once, group.is_slow) = (many.len() / 2, matches!(failure, Failure::Slow(_)));
+                    (group.batch_size, group.range_timed_out) =
+                        (batch.len() / 2, matches!(failure, BackendError::Timeout(_)));
                     return Duration::ZERO;
                 }
             }
         } else {
-            let Running { state, plan, round, .. } = group;
-            let result = self.evaluation.round(state, plan, next_ms, is_stored, round).await;
-            result.map(|()| group.finish_round(next_ms))
+            let ActiveGroup { state, dependencies, progress, .. } = group;
+            let result =
+                self.evaluator.evaluate_once(state, dependencies, next_ms, is_stored, progress).await;
+            result.map(|()| group.finish_evaluation(next_ms))
         };
-        let meter = &self.evaluation.meter;
+        let metrics = &self.evaluator.metrics;
         let wait = match result {
-            Ok(done_ms) => {
-                let count = group.schedule.count(group.done_ms, done_ms);
-                group.done_ms = done_ms;
+            Ok(last_eval_ms) => {
+                let count = group.schedule.count_between(group.last_eval_ms, last_eval_ms);
+                group.last_eval_ms = last_eval_ms;
                 if !is_stored {
-                    meter.iterations.inc_by(count);
-                    meter.late.inc_by(if is_late { count } else { 0 });
+                    metrics.iterations.inc_by(count);
+                    metrics.caught_up.inc_by(if is_catching_up { count } else { 0 });
                 }
-                meter.duration.set(began.elapsed().as_secs_f64());
-                meter.time.set(began_ms as f64 / 1000.0);
-                self.succeeded();
-                if std::mem::take(&mut group.is_too_much) && !is_stored {
-                    group.skip(&self.evaluation);
+                metrics.duration.set(started.elapsed().as_secs_f64());
+                metrics.last_evaluation_time.set(started_ms as f64 / 1000.0);
+                self.reset_backoff();
+                if std::mem::take(&mut group.is_overloaded) && !is_stored {
+                    group.skip_to_latest(&self.evaluator);
                 }
                 Duration::ZERO
             }
-            Err(why) => self.failed(&why),
+            Err(reason) => self.record_failure(&reason),
         };
         // While catching up, send alerts only after the latest evaluation. Also send them while evaluations
         // fail, because Alertmanager would otherwise expire them.
-        if !wait.is_zero() && group.is_read_back() {
+        if !wait.is_zero() && group.is_replay_complete() {
             // Read the clock again, because the attempt may have been slow.
-            self.notify(group, tricord_runtime::now_ms()).await;
-        } else if group.done_ms == latest_ms {
-            self.notify(group, latest_ms).await;
+            self.send_alerts(group, tricord_runtime::now_ms()).await;
+        } else if group.last_eval_ms == latest_ms {
+            self.send_alerts(group, latest_ms).await;
         }
-        self.show(group, Ran { began_ms, took: began.elapsed(), refused: None });
+        self.publish_status(
+            group,
+            EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None },
+        );
         wait
     }
 
     /// Publishes the group's status for the HTTP API.
-    fn show(&self, group: &Running, round: Ran) {
-        let (state, rules) = (Arc::clone(&group.state), group.round.ran.clone());
-        self.seen.set(Some(Known { state, rules, round }));
+    fn publish_status(&self, group: &ActiveGroup, stats: EvaluationStats) {
+        let (state, rule_stats) = (Arc::clone(&group.state), group.progress.rule_stats.clone());
+        self.status_cell.set(Some(GroupStatus { state, rule_stats, group_stats: stats }));
     }
 
     /// Enriches and sends the alerts that are due.
-    async fn notify(&self, group: &mut Running, now_ms: i64) {
-        if !self.evaluation.may_write() {
+    async fn send_alerts(&self, group: &mut ActiveGroup, now_ms: i64) {
+        if !self.evaluator.has_lease() {
             return;
         }
-        let Running { state, marks, settings, .. } = group;
-        let (state, sender) = (Arc::make_mut(state), &self.evaluation.context.sender);
+        let ActiveGroup { state, assignments, settings, .. } = group;
+        let (state, sender) = (Arc::make_mut(state), &self.evaluator.context.sender);
         if sender.alertmanagers().active_alertmanagers.is_empty() {
             // Mark the alerts as sent, as if they had been lost in transit, and skip the enrichment lookups.
-            state.notices(now_ms);
+            state.take_due_notifications(now_ms);
             return;
         }
-        let notices = self.enricher.notifications(&self.evaluation, state, marks, settings, now_ms).await;
-        if !notices.is_empty() {
-            sender.send(notices);
+        let notifications =
+            self.enricher.enriched_notifications(&self.evaluator, state, assignments, settings, now_ms).await;
+        if !notifications.is_empty() {
+            sender.send(notifications);
         }
     }
 
     /// Writes stale markers for the series of a removed group. Waits two intervals first and skips the series
     /// that another group has continued, as happens after a rename.
-    async fn end(&mut self, group: Running) {
-        let end_ms = group.schedule.after(group.schedule.after(group.done_ms));
+    async fn mark_series_stale(&mut self, group: ActiveGroup) {
+        let end_ms = group.schedule.after(group.schedule.after(group.last_eval_ms));
         loop {
-            let left_ms = end_ms.saturating_sub(now_ms());
-            if left_ms <= 0 {
+            let remaining_ms = end_ms.saturating_sub(now_ms());
+            if remaining_ms <= 0 {
                 break;
             }
-            let wait = Duration::from_millis(left_ms.unsigned_abs()).min(MAX_PAUSE);
+            let wait = Duration::from_millis(remaining_ms.unsigned_abs()).min(MAX_SLEEP);
             if tokio::time::timeout(wait, self.shutdown.cancelled()).await.is_ok() {
                 return;
             }
         }
-        let key = &self.evaluation.key;
-        let others: Vec<Arc<Known>> = {
-            let all = self.evaluation.context.seen.read();
-            let others =
-                all.iter().filter(|(of, seen)| of.tenant == key.tenant && !Arc::ptr_eq(seen, &self.seen));
-            others.filter_map(|(_, seen)| seen.get()).collect()
+        let key = &self.evaluator.key;
+        let other_groups: Vec<Arc<GroupStatus>> = {
+            let statuses = self.evaluator.context.statuses.read();
+            let other_groups = statuses.iter().filter(|(other_key, status_cell)| {
+                other_key.tenant == key.tenant && !Arc::ptr_eq(status_cell, &self.status_cell)
+            });
+            other_groups.filter_map(|(_, status_cell)| status_cell.get()).collect()
         };
-        let taken: std::collections::BTreeSet<&Labels> =
-            others.iter().flat_map(|known| known.state.series()).collect();
+        let continued: std::collections::BTreeSet<&Labels> =
+            other_groups.iter().flat_map(|status| status.state.series()).collect();
         let t_ms = group.state.query_time_ms(end_ms);
-        let left = group.state.series().filter(|labels| !taken.contains(labels));
-        let markers = left.map(|labels| (labels.clone(), Sample::float(t_ms, STALE_NAN))).collect();
-        if let Err(why) = self.evaluation.write(markers).await {
-            tracing::debug!(group = %key, why, "the series of a removed group end by themselves");
+        let orphaned = group.state.series().filter(|labels| !continued.contains(labels));
+        let markers = orphaned.map(|labels| (labels.clone(), Sample::float(t_ms, STALE_NAN))).collect();
+        if let Err(reason) = self.evaluator.write(markers).await {
+            tracing::debug!(group = %key, reason, "failed to write stale markers for a removed rule group");
         }
     }
 }
 
-impl Running {
+impl ActiveGroup {
     /// Applies a changed group definition or changed settings. Returns whether anything changed.
-    fn follow(&mut self, evaluation: &Evaluation, group: Arc<RuleGroup>, settings: Arc<Settings>) -> bool {
+    fn apply_changes(
+        &mut self,
+        evaluator: &GroupEvaluator,
+        group: Arc<RuleGroup>,
+        settings: Arc<EvaluationSettings>,
+    ) -> bool {
         if Arc::ptr_eq(self.state.group(), &group) && Arc::ptr_eq(&self.settings, &settings) {
             return false;
         }
-        self.schedule = schedule(&evaluation.key, &group, &settings);
-        (self.plan, self.by_range) = (Dependencies::of(&group), may_go_by_range(&group));
-        Arc::make_mut(&mut self.state).replace(group, Arc::clone(&settings));
+        self.schedule = schedule(&evaluator.key, &group, &settings);
+        (self.dependencies, self.supports_range) =
+            (RuleDependencies::from_group(&group), supports_range_evaluation(&group));
+        Arc::make_mut(&mut self.state).replace_group(group, Arc::clone(&settings));
         self.settings = settings;
-        self.round = Round::default();
-        self.note(evaluation);
+        self.progress = EvaluationProgress::default();
+        self.update_config_metrics(evaluator);
         true
     }
 
-    fn note(&self, evaluation: &Evaluation) {
-        evaluation.meter.interval.set(self.schedule.interval_ms() as f64 / 1000.0);
-        evaluation.meter.rules.set(self.state.group().rules.len() as f64);
+    fn update_config_metrics(&self, evaluator: &GroupEvaluator) {
+        evaluator.metrics.interval.set(self.schedule.interval_ms() as f64 / 1000.0);
+        evaluator.metrics.rules.set(self.state.group().rules.len() as f64);
     }
 
     /// Returns whether the state has caught up with the stored results.
-    fn is_read_back(&self) -> bool {
-        self.done_ms >= self.stored_until_ms
+    fn is_replay_complete(&self) -> bool {
+        self.last_eval_ms >= self.stored_until_ms
     }
 
     /// Updates the catch-up state after a single evaluation has completed, and returns `eval_ms`.
-    fn finish_round(&mut self, round_ms: i64) -> i64 {
-        let half = Duration::from_millis(self.schedule.interval_ms().unsigned_abs() / 2);
-        let is_alone = !self.by_range || self.is_slow;
-        self.is_too_much = is_alone && self.round.took().is_some_and(|took| took > half);
-        self.round.clear();
-        self.at_once = self.at_once.max(2);
-        round_ms
+    fn finish_evaluation(&mut self, eval_ms: i64) -> i64 {
+        let half_interval = Duration::from_millis(self.schedule.interval_ms().unsigned_abs() / 2);
+        let is_sequential = !self.supports_range || self.range_timed_out;
+        self.is_overloaded =
+            is_sequential && self.progress.duration().is_some_and(|duration| duration > half_interval);
+        self.progress.clear();
+        self.batch_size = self.batch_size.max(2);
+        eval_ms
     }
 
     /// Skips the evaluations that are older than `rules.catch_up`, but never the latest one.
-    fn give_up(&mut self, evaluation: &Evaluation, now_ms: i64) {
-        let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluation.context.catch_up_ms));
+    fn skip_expired(&mut self, evaluator: &GroupEvaluator, now_ms: i64) {
+        let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluator.context.catch_up_ms));
         // Replay the stored evaluations first.
-        if self.done_ms >= self.stored_until_ms.min(oldest_ms) {
-            self.leave_out(evaluation, oldest_ms, now_ms);
+        if self.last_eval_ms >= self.stored_until_ms.min(oldest_ms) {
+            self.skip_until(evaluator, oldest_ms, now_ms);
         }
     }
 
     /// Skips all due evaluations except the latest, because timely alerts matter more than series without
     /// gaps.
-    fn skip(&mut self, evaluation: &Evaluation) {
+    fn skip_to_latest(&mut self, evaluator: &GroupEvaluator) {
         let now_ms = now_ms();
-        self.leave_out(evaluation, now_ms, now_ms);
+        self.skip_until(evaluator, now_ms, now_ms);
     }
 
-    fn leave_out(&mut self, evaluation: &Evaluation, until_ms: i64, now_ms: i64) {
+    fn skip_until(&mut self, evaluator: &GroupEvaluator, until_ms: i64, now_ms: i64) {
         let before_latest_ms = self.schedule.at_or_before(now_ms).saturating_sub(self.schedule.interval_ms());
         let until_ms = until_ms.min(before_latest_ms);
-        if self.done_ms < until_ms {
-            let count = self.schedule.count(self.done_ms, until_ms);
-            evaluation.meter.missed.inc_by(count);
+        if self.last_eval_ms < until_ms {
+            let count = self.schedule.count_between(self.last_eval_ms, until_ms);
+            evaluator.metrics.missed.inc_by(count);
             tracing::warn!(
-                group = %evaluation.key, count, "rounds of a group are left out: they are too old, or take too long"
+                group = %evaluator.key, count, "skipping rule group evaluations because they are too old or the group is too slow \
+                     to catch up"
             );
-            self.done_ms = until_ms;
-            self.round.clear();
+            self.last_eval_ms = until_ms;
+            self.progress.clear();
         }
     }
 
     /// Returns the times of the evaluations to run next: one, or several if the group is catching up with
     /// range queries.
-    fn many(&self, next_ms: i64, due: u64, is_stored: bool) -> Vec<i64> {
-        if !self.by_range || !self.round.is_fresh() {
+    fn next_batch(&self, next_ms: i64, due: u64, is_stored: bool) -> Vec<i64> {
+        if !self.supports_range || !self.progress.has_no_completed_rules() {
             return vec![next_ms];
         }
-        let late = usize::try_from(due.saturating_sub(1)).unwrap_or(usize::MAX);
-        let count = late.min(self.at_once).max(1);
-        let rounds = (0..count as i64).map(|round| next_ms + round * self.schedule.interval_ms());
-        rounds.take_while(|round_ms| !is_stored || *round_ms <= self.stored_until_ms).collect()
+        let missed = usize::try_from(due.saturating_sub(1)).unwrap_or(usize::MAX);
+        let count = missed.min(self.batch_size).max(1);
+        let times_ms = (0..count as i64).map(|step| next_ms + step * self.schedule.interval_ms());
+        times_ms.take_while(|eval_ms| !is_stored || *eval_ms <= self.stored_until_ms).collect()
     }
 }
 
-fn schedule(key: &GroupKey, group: &RuleGroup, settings: &Settings) -> Schedule {
-    Schedule::new(key.tenant.as_str(), &key.namespace, group, settings.interval_ms)
+fn schedule(key: &GroupKey, group: &RuleGroup, settings: &EvaluationSettings) -> GroupSchedule {
+    GroupSchedule::new(key.tenant.as_str(), &key.namespace, group, settings.interval_ms)
 }

@@ -1,7 +1,7 @@
 //! Sets a `cfg` flag if the recorded responses from a real Loki server are available. Otherwise, the tests
 //! that need them are reported as ignored.
 
-#![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
+#![allow(clippy::print_stdout, reason = "build scripts send instructions to cargo on stdout")]
 
 use std::path::Path;
 

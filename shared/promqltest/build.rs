@@ -1,7 +1,7 @@
 //! Sets `cfg(upstream_cases)` if the Prometheus test scripts are available. Otherwise, the tests that need
 //! them are reported as ignored.
 
-#![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
+#![allow(clippy::print_stdout, reason = "build scripts send instructions to cargo on stdout")]
 
 use std::env;
 use std::path::PathBuf;
@@ -11,8 +11,9 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=PROMQLTEST_DIR");
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
-    let is_beside = root.ancestors().any(|folder| folder.join("shared/promqltest/functions.test").exists());
-    if env::var_os("PROMQLTEST_DIR").is_some() || is_beside {
+    let has_upstream_cases =
+        root.ancestors().any(|dir| dir.join("shared/promqltest/functions.test").exists());
+    if env::var_os("PROMQLTEST_DIR").is_some() || has_upstream_cases {
         println!("cargo::rustc-cfg=upstream_cases");
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use tricord_backup::{BackupLocation, Event, Phase, ProgressReport, Reporter};
+use tricord_backup::{BackupLocation, OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
 use tricord_model::ByteSize;
 
 use crate::cli::{self, stderr, table};
@@ -19,14 +19,14 @@ use crate::cli::{self, stderr, table};
 const MIN_BYTES_PER_S: ByteSize = ByteSize::kib(128);
 
 /// Prints the progress and status messages of an interactive command to stderr.
-pub(super) const REPORTER: Reporter =
-    Reporter { progress_interval: Duration::from_secs(2), on_event: print_event };
+pub(super) const REPORTER: ProgressReporter =
+    ProgressReporter { progress_interval: Duration::from_secs(2), on_event: print_event };
 
 // The rate limit of a backup or a restore. Not a doc comment: that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Args)]
 struct ThrottleArguments {
     /// Maximum transfer rate in bytes per second [default: unlimited]
-    #[arg(long, value_name = "BYTES", value_parser = cli::at_least(MIN_BYTES_PER_S))]
+    #[arg(long, value_name = "BYTES", value_parser = cli::min_size_parser(MIN_BYTES_PER_S))]
     max_bytes_per_s: Option<ByteSize>,
 }
 
@@ -38,23 +38,24 @@ impl ThrottleArguments {
 }
 
 /// Opens a directory or URL with the object storage configuration from the environment.
-pub(super) fn open_location(named: &Path) -> Result<BackupLocation> {
-    BackupLocation::open(named, std::env::vars_os())
+pub(super) fn open_location(path: &Path) -> Result<BackupLocation> {
+    BackupLocation::open(path, std::env::vars_os())
 }
 
-fn print_event(event: Event) {
+fn print_event(event: ProgressEvent) {
     let message = match event {
-        Event::Notice(message) => message,
-        Event::Progress(ProgressReport { phase, shards, total_shards, bytes, total_bytes }) => {
+        ProgressEvent::Message(message) => message,
+        ProgressEvent::Progress(ProgressReport { phase, shards, total_shards, bytes, total_bytes }) => {
             let verb = match phase {
-                Phase::Copy => "copied",
-                Phase::Check => "looked at",
-                Phase::Verify => "checked",
-                Phase::Restore => "restored",
-                Phase::Replicate => "ready are",
+                OperationPhase::Copy => "copied",
+                OperationPhase::Check => "checked",
+                OperationPhase::Verify => "verified",
+                OperationPhase::Restore => "restored",
+                OperationPhase::Replicate => "replicated",
             };
-            let of = total_bytes.map(|total| format!(" of {}", table::bytes(total))).unwrap_or_default();
-            format!("{verb} {shards} of {total_shards} shards, {}{of}", table::bytes(bytes))
+            let total_suffix =
+                total_bytes.map(|total| format!(" of {}", table::format_bytes(total))).unwrap_or_default();
+            format!("{verb} {shards} of {total_shards} shards, {}{total_suffix}", table::format_bytes(bytes))
         }
     };
     stderr::print(&format!("tricord: {message}\n"));

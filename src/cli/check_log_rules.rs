@@ -19,7 +19,7 @@ Examples:
 /// Validates a --log-rules file and previews its effect on log lines
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(crate) struct Arguments {
+pub(crate) struct CheckLogRulesArguments {
     /// Log rules file
     file: PathBuf,
     /// Read lines from stdin as part of this stream, and print what would be stored
@@ -31,26 +31,26 @@ pub(crate) struct Arguments {
 }
 
 /// Runs the command.
-pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let rules = LogRulesFile::load(&arguments.file)?.rules;
+pub(crate) fn run(arguments: &CheckLogRulesArguments) -> Result<()> {
+    let rules = LogRulesFile::load(&arguments.file)?.parsed;
     let Some(stream) = &arguments.stream else {
-        let count = table::many(rules.counts().count() as u64, "rule");
+        let count = table::format_count(rules.counts().count() as u64, "rule");
         return table::print(&format!("{}: {count}, no errors\n", arguments.file.display()));
     };
     let tenant = Tenant::new(&arguments.tenant)?;
     for line in std::io::stdin().lock().lines() {
         let line = line.context("cannot read lines from stdin")?;
-        let shown = match rules.try_line(&tenant, stream, &line)? {
-            Some(tried) => format!("{} {} {}\n", tried.stream, tried.metadata, tried.line),
+        let output = match rules.dry_run(&tenant, stream, &line)? {
+            Some(result) => format!("{} {} {}\n", result.stream, result.metadata, result.line),
             None => format!("dropped: {line}\n"),
         };
-        if !table::write(&shown)? {
+        if !table::try_print(&output)? {
             break;
         }
     }
     let mut counts = String::new();
     for (rule, records) in rules.counts() {
-        let _ = writeln!(counts, "rule {rule:?} dropped or changed {}", table::many(records, "line"));
+        let _ = writeln!(counts, "rule {rule:?} dropped or changed {}", table::format_count(records, "line"));
     }
     stderr::print(&counts);
     Ok(())

@@ -17,7 +17,7 @@ Examples:
 /// Validates --web-config and --access files, including the certificates that they reference
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(crate) struct Arguments {
+pub(crate) struct CheckWebConfigArguments {
     /// Web configuration file (--web-config)
     file: PathBuf,
     /// Access file (--access) to validate together with the web configuration
@@ -26,22 +26,23 @@ pub(crate) struct Arguments {
 }
 
 /// Runs the command.
-pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let rules = WebConfigFile::load(&arguments.file)?.rules;
+pub(crate) fn run(arguments: &CheckWebConfigArguments) -> Result<()> {
+    let rules = WebConfigFile::load(&arguments.file)?.parsed;
     let tls = if rules.has_tls() { "TLS" } else { "no TLS" };
-    let who = if rules.asks_who() { "clients say who they are" } else { "everybody may come in" };
-    let web = arguments.file.display();
-    let mut said = format!("{web}: {tls}, {who}, no errors\n");
+    let authentication =
+        if rules.requires_authentication() { "authentication required" } else { "no authentication" };
+    let web_config = arguments.file.display();
+    let mut output = format!("{web_config}: {tls}, {authentication}, no errors\n");
     if let Some(path) = &arguments.access {
-        let names = AccessFile::load(path)?.rules.user_names();
-        let (access, with_password) = (path.display(), rules.user_names());
-        let _ = writeln!(said, "{access}: no errors");
-        for name in with_password.difference(&names) {
-            let _ = writeln!(said, "{name} may do nothing: {access} does not name them");
+        let authorized_users = AccessFile::load(path)?.parsed.user_names();
+        let (access, users_with_password) = (path.display(), rules.user_names());
+        let _ = writeln!(output, "{access}: no errors");
+        for name in users_with_password.difference(&authorized_users) {
+            let _ = writeln!(output, "user {name} has no permissions: not listed in {access}");
         }
-        for name in names.difference(&with_password) {
-            let _ = writeln!(said, "{name} cannot come in: {web} has no password for them");
+        for name in authorized_users.difference(&users_with_password) {
+            let _ = writeln!(output, "user {name} cannot authenticate: no password in {web_config}");
         }
     }
-    table::print(&said)
+    table::print(&output)
 }

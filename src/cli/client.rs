@@ -36,22 +36,22 @@ pub(crate) struct ClientOptions {
 
 impl ClientOptions {
     /// Returns a client for the server at `--url`, the address in the `--config` file, or the default URL.
-    pub(crate) fn server(&self, overrides: &CliOverrides) -> Result<Server> {
+    pub(crate) fn api_client(&self, overrides: &CliOverrides) -> Result<ApiClient> {
         let base = match &self.url {
-            Some(url) => base_url(url)?,
-            None if overrides.names_file => {
+            Some(url) => parse_base_url(url)?,
+            None if overrides.has_config_flag => {
                 let settings = overrides.load_settings()?;
                 let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
-                base_url(&format!("{scheme}://{}", listener(&settings.http_listen)))?
+                parse_base_url(&format!("{scheme}://{}", connect_address(&settings.http_listen)))?
             }
             None => DEFAULT_URL.to_owned(),
         };
-        self.at(base)
+        self.build_api_client(base)
     }
 
     /// Returns a client for `url` with the same tenant, token and TLS options.
-    pub(crate) fn other(&self, url: &str) -> Result<Server> {
-        self.at(base_url(url)?)
+    pub(crate) fn api_client_for_url(&self, url: &str) -> Result<ApiClient> {
+        self.build_api_client(parse_base_url(url)?)
     }
 
     /// Returns the value of `--tenant`.
@@ -59,48 +59,56 @@ impl ClientOptions {
         self.tenant.as_deref()
     }
 
-    fn at(&self, base: String) -> Result<Server> {
-        Ok(Server { http: self.client(&base)?, base, tenant: self.tenant.clone(), token: self.token()? })
+    fn build_api_client(&self, base: String) -> Result<ApiClient> {
+        Ok(ApiClient {
+            http: self.build_http_client(&base)?,
+            base_url: base,
+            tenant: self.tenant.clone(),
+            token: self.read_token()?,
+        })
     }
 
-    fn token(&self) -> Result<Option<String>> {
+    fn read_token(&self) -> Result<Option<String>> {
         let Some(path) = &self.token_file else { return Ok(None) };
-        let read =
+        let contents =
             std::fs::read_to_string(path).with_context(|| format!("--token-file {}", path.display()))?;
-        match read.trim() {
+        match contents.trim() {
             "" => bail!("--token-file {} is empty", path.display()),
             token => Ok(Some(token.to_owned())),
         }
     }
 
-    fn client(&self, base: &str) -> Result<reqwest::Client> {
+    fn build_http_client(&self, base: &str) -> Result<reqwest::Client> {
         let mut client = reqwest::Client::builder()
             .tls_danger_accept_invalid_certs(self.insecure)
-            .redirect(Policy::custom(stay_with_server));
+            .redirect(Policy::custom(same_host_redirect_policy));
         if base.starts_with("http:") {
             // Plain HTTP needs no root certificates, and the system may have none installed.
             client = client.tls_certs_only([]);
         }
         if let Some(path) = &self.ca_file {
-            let read = || anyhow::Ok(reqwest::Certificate::from_pem_bundle(&std::fs::read(path)?)?);
-            let certificates = read().with_context(|| format!("--ca-file {}", path.display()))?;
+            let read_certificates =
+                || anyhow::Ok(reqwest::Certificate::from_pem_bundle(&std::fs::read(path)?)?);
+            let certificates =
+                read_certificates().with_context(|| format!("--ca-file {}", path.display()))?;
             if certificates.is_empty() {
-                bail!("--ca-file {} has no certificate", path.display());
+                bail!("--ca-file {} contains no certificate", path.display());
             }
             client = client.tls_certs_merge(certificates);
         }
-        client.build().context("cannot make an HTTP client")
+        client.build().context("cannot create the HTTP client")
     }
 }
 
 /// Follows a redirect only if it stays on the same host and does not downgrade from HTTPS, so that
 /// credentials and data never reach another server.
-fn stay_with_server(attempt: Attempt<'_>) -> Action {
-    let to = attempt.url();
-    let is_own = |from: &reqwest::Url| {
-        from.host_str() == to.host_str() && (from.scheme() == to.scheme() || to.scheme() == "https")
+fn same_host_redirect_policy(attempt: Attempt<'_>) -> Action {
+    let target = attempt.url();
+    let is_same_host = |previous: &reqwest::Url| {
+        previous.host_str() == target.host_str()
+            && (previous.scheme() == target.scheme() || target.scheme() == "https")
     };
-    match attempt.previous().len() <= MAX_REDIRECTS && attempt.previous().iter().all(is_own) {
+    match attempt.previous().len() <= MAX_REDIRECTS && attempt.previous().iter().all(is_same_host) {
         true => attempt.follow(),
         false => attempt.stop(),
     }
@@ -108,9 +116,9 @@ fn stay_with_server(attempt: Attempt<'_>) -> Action {
 
 /// An HTTP client for the APIs of one server, acting as one tenant.
 #[derive(Clone, Debug)]
-pub(crate) struct Server {
+pub(crate) struct ApiClient {
     http: reqwest::Client,
-    base: String,
+    base_url: String,
     tenant: Option<String>,
     token: Option<String>,
 }
@@ -128,106 +136,129 @@ pub(crate) struct HttpResponse {
     pub(crate) body: String,
     /// Describes the data that a partial response is missing, for use in messages. Empty if the response is
     /// complete.
-    pub(crate) lacks: String,
+    pub(crate) missing_data: String,
 }
 
 impl HttpResponse {
     /// Fails if the response is partial, unless `allow_partial` is set.
-    pub(crate) fn whole(&self, allow_partial: bool) -> Result<()> {
-        if !self.lacks.is_empty() && !allow_partial {
-            bail!("the answer lacks {}; --allow-partial takes it for an answer", self.lacks);
+    pub(crate) fn ensure_complete(&self, allow_partial: bool) -> Result<()> {
+        if !self.missing_data.is_empty() && !allow_partial {
+            bail!(
+                "the response is missing {}; use --allow-partial to accept partial results",
+                self.missing_data
+            );
         }
         Ok(())
     }
 }
 
-impl Server {
+impl ApiClient {
     /// Posts a form to the Prometheus API.
-    pub(crate) async fn prometheus(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<HttpResponse> {
-        self.ask(format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
+    pub(crate) async fn post_prometheus(
+        &self,
+        endpoint: &str,
+        form: &[(&str, &str)],
+    ) -> Result<HttpResponse> {
+        self.post_form(format!("{}/api/v1/{endpoint}", self.base_url), form, &[]).await
     }
 
     /// Sends a GET request to a Prometheus API endpoint that does not accept forms.
-    pub(crate) async fn state(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
-        let url = format!("{}/api/v1/{endpoint}", self.base);
-        let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
-        Self::read(url, response).await
+    pub(crate) async fn get_prometheus(
+        &self,
+        endpoint: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<HttpResponse> {
+        let url = format!("{}/api/v1/{endpoint}", self.base_url);
+        let response = self.send_request(&url, self.http.get(&url).query(parameters), &[]).await?;
+        Self::read_response(url, response).await
     }
 
     /// Posts a form to the Prometheus API. The caller reads the body and handles error statuses.
-    pub(crate) async fn metrics(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
-        self.send(&format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
+    pub(crate) async fn post_prometheus_raw(
+        &self,
+        endpoint: &str,
+        form: &[(&str, &str)],
+    ) -> Result<reqwest::Response> {
+        self.send_form(&format!("{}/api/v1/{endpoint}", self.base_url), form, &[]).await
     }
 
     /// Posts a form to the Loki API. The caller reads the body and handles error statuses.
-    pub(crate) async fn logs(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
-        self.send(&format!("{}/loki/api/v1/{endpoint}", self.root()), form, &[]).await
+    pub(crate) async fn post_loki_raw(
+        &self,
+        endpoint: &str,
+        form: &[(&str, &str)],
+    ) -> Result<reqwest::Response> {
+        self.send_form(&format!("{}/loki/api/v1/{endpoint}", self.root_url()), form, &[]).await
     }
 
     /// Sends a GET request to the Tempo API. The caller reads the body and handles error statuses.
-    pub(crate) async fn spans(
+    pub(crate) async fn get_tempo_raw(
         &self,
         endpoint: &str,
         parameters: &[(&str, &str)],
     ) -> Result<reqwest::Response> {
-        let url = format!("{}/tempo/api/{endpoint}", self.root());
-        self.send_as(&url, self.http.get(&url).query(parameters), &[]).await
+        let url = format!("{}/tempo/api/{endpoint}", self.root_url());
+        self.send_request(&url, self.http.get(&url).query(parameters), &[]).await
     }
 
     /// Sends a remote write request.
-    pub(crate) async fn write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
-        let url = format!("{}/api/v1/write", self.root());
+    pub(crate) async fn remote_write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
+        let url = format!("{}/api/v1/write", self.root_url());
         let headers = [
             ("Content-Type", "application/x-protobuf"),
             ("Content-Encoding", "snappy"),
             ("X-Prometheus-Remote-Write-Version", "0.1.0"),
         ];
-        self.send_as(&url, self.http.post(&url).body(body), &headers).await
+        self.send_request(&url, self.http.post(&url).body(body), &headers).await
     }
 
     /// Returns a client for another tenant, or for several tenants separated by `|`.
-    pub(crate) fn of_tenant(&self, tenant: String) -> Self {
+    pub(crate) fn with_tenant(&self, tenant: String) -> Self {
         Self { tenant: Some(tenant), ..self.clone() }
     }
 
     /// Posts a form to the Loki API.
-    pub(crate) async fn loki(
+    pub(crate) async fn post_loki(
         &self,
         endpoint: &str,
         form: &[(&str, &str)],
         headers: &[(&str, &str)],
     ) -> Result<HttpResponse> {
-        self.ask(format!("{}/loki/api/v1/{endpoint}", self.root()), form, headers).await
+        self.post_form(format!("{}/loki/api/v1/{endpoint}", self.root_url()), form, headers).await
     }
 
     /// Sends a GET request to the Tempo API, which does not accept forms.
-    pub(crate) async fn tempo(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
-        let url = format!("{}/tempo/api/{endpoint}", self.root());
-        let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
-        Self::read(url, response).await
+    pub(crate) async fn get_tempo(
+        &self,
+        endpoint: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<HttpResponse> {
+        let url = format!("{}/tempo/api/{endpoint}", self.root_url());
+        let response = self.send_request(&url, self.http.get(&url).query(parameters), &[]).await?;
+        Self::read_response(url, response).await
     }
 
     /// Starts a log export. The caller streams the response body.
-    pub(crate) async fn export(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
-        self.send(&format!("{}/api/v1/logs/export", self.root()), form, &[]).await
+    pub(crate) async fn export_logs(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
+        self.send_form(&format!("{}/api/v1/logs/export", self.root_url()), form, &[]).await
     }
 
     /// Returns the base URL without the API prefix that the user may have included.
-    fn root(&self) -> &str {
+    fn root_url(&self) -> &str {
         let apis = ["/loki", "/prometheus", "/tempo"];
-        apis.iter().find_map(|api| self.base.strip_suffix(api)).unwrap_or(&self.base)
+        apis.iter().find_map(|api| self.base_url.strip_suffix(api)).unwrap_or(&self.base_url)
     }
 
-    async fn send(
+    async fn send_form(
         &self,
         url: &str,
         form: &[(&str, &str)],
         headers: &[(&str, &str)],
     ) -> Result<reqwest::Response> {
-        self.send_as(url, self.http.post(url).form(form), headers).await
+        self.send_request(url, self.http.post(url).form(form), headers).await
     }
 
-    async fn send_as(
+    async fn send_request(
         &self,
         url: &str,
         mut request: reqwest::RequestBuilder,
@@ -242,58 +273,57 @@ impl Server {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        request
-            .send()
-            .await
-            .map_err(|error| unanswered(reqwest::Error::without_url(error).into(), &shown(url)))
+        request.send().await.map_err(|error| {
+            explain_connection_error(reqwest::Error::without_url(error).into(), &strip_credentials(url))
+        })
     }
 
-    async fn ask(
+    async fn post_form(
         &self,
         url: String,
         form: &[(&str, &str)],
         headers: &[(&str, &str)],
     ) -> Result<HttpResponse> {
-        let response = self.send(&url, form, headers).await?;
-        Self::read(url, response).await
+        let response = self.send_form(&url, form, headers).await?;
+        Self::read_response(url, response).await
     }
 
-    async fn read(url: String, response: reqwest::Response) -> Result<HttpResponse> {
+    async fn read_response(url: String, response: reqwest::Response) -> Result<HttpResponse> {
         let status = response.status();
         let header =
             |name: &str| response.headers().get(name).map(|value| value.to_str().unwrap_or_default());
-        let lacks = [("missing", "the data"), ("behind", "perhaps the newest writes")];
-        let lacks = lacks.into_iter().filter_map(|(name, what)| {
-            Some(format!("{what} of shards {}", header(&format!("x-tricord-{name}-shards"))?))
+        let descriptions = [("missing", "the data"), ("behind", "possibly the newest writes")];
+        let descriptions = descriptions.into_iter().filter_map(|(name, description)| {
+            Some(format!("{description} of shards {}", header(&format!("x-tricord-{name}-shards"))?))
         });
-        let lacks = lacks.collect::<Vec<_>>().join(", and ");
+        let missing_data = descriptions.collect::<Vec<_>>().join(", and ");
         let date = header("date").and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
         let date = date.map(|date| date.timestamp());
-        let body = response.text().await.context("the answer broke off")?;
+        let body = response.text().await.context("cannot read the response body")?;
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            bail!("{} answered {status}: {}", shown(&url), body.trim());
+            bail!("{} responded with {status}: {}", strip_credentials(&url), body.trim());
         }
-        Ok(HttpResponse { url: shown(&url), status, date, body, lacks })
+        Ok(HttpResponse { url: strip_credentials(&url), status, date, body, missing_data })
     }
 }
 
 /// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a
 /// different hint.
-fn unanswered(error: anyhow::Error, url: &str) -> anyhow::Error {
-    let why = format!("{error:#}");
-    if why.contains("UnknownIssuer") {
+fn explain_connection_error(error: anyhow::Error, url: &str) -> anyhow::Error {
+    let message = format!("{error:#}");
+    if message.contains("UnknownIssuer") {
         return error.context(format!(
-            "the certificate of {url} is of an authority that this machine does not know: name that with --ca-file"
+            "the certificate of {url} is signed by an unknown CA; pass the CA certificate with --ca-file"
         ));
     }
-    if why.contains("invalid peer certificate") {
-        return error.context(format!("the certificate of {url} does not hold"));
+    if message.contains("invalid peer certificate") {
+        return error.context(format!("the certificate of {url} is invalid"));
     }
-    error.context(format!("nobody answers at {url}; is tricord running?"))
+    error.context(format!("cannot connect to {url}; is tricord running?"))
 }
 
 /// Removes the user name and password from a URL.
-fn shown(url: &str) -> String {
+fn strip_credentials(url: &str) -> String {
     let Ok(mut url) = url.parse::<reqwest::Url>() else { return url.to_owned() };
     // These fail only for URLs without a host, which cannot have credentials.
     let _ = (url.set_username(""), url.set_password(None));
@@ -302,7 +332,7 @@ fn shown(url: &str) -> String {
 
 /// Returns the address for connecting to a local listener: a wildcard host is replaced with the loopback
 /// address.
-pub(crate) fn listener(listen: &str) -> String {
+pub(crate) fn connect_address(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
         Some(("[::]", port)) => format!("[::1]:{port}"),
@@ -312,16 +342,16 @@ pub(crate) fn listener(listen: &str) -> String {
 
 /// Derives the API base URL from user input: `HOST:PORT`, or a URL that may include the path of the API or of
 /// an endpoint.
-fn base_url(text: &str) -> Result<String> {
+fn parse_base_url(text: &str) -> Result<String> {
     let text = text.trim();
-    let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
     // Keep credentials out of error messages.
     let text = text.rsplit('@').next().unwrap_or_default();
-    let url: reqwest::Url = full
+    let url: reqwest::Url = with_scheme
         .parse()
-        .with_context(|| format!("--url {text:?} is no address: write it as http://HOST:PORT"))?;
+        .with_context(|| format!("--url {text:?} is not a valid URL; use http://HOST:PORT"))?;
     if !matches!(url.scheme(), "http" | "https") {
-        bail!("--url {text:?}: http and https are spoken here, not {}", url.scheme());
+        bail!("--url {text:?} has the unsupported scheme {}; use http or https", url.scheme());
     }
     let path = url.path().split("/api/v1").next().unwrap_or_default();
     let path: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -337,8 +367,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_taken_as_it_is_typed() {
-        for (typed, expected) in [
+    fn normalizes_server_urls() {
+        for (input, expected) in [
             ("http://127.0.0.1:7300", "http://127.0.0.1:7300"),
             ("127.0.0.1:7300", "http://127.0.0.1:7300"),
             (" localhost:7300/ ", "http://localhost:7300"),
@@ -350,25 +380,27 @@ mod tests {
             ("http://h/prometheus/api/v1", "http://h/prometheus"),
             ("https://u:p@h", "https://u:p@h"),
         ] {
-            assert_eq!(base_url(typed).unwrap(), expected, "{typed}");
+            assert_eq!(parse_base_url(input).unwrap(), expected, "{input}");
         }
-        for (typed, why) in
-            [("", "HOST:PORT"), ("http://", "HOST:PORT"), ("ftp://h", "https"), ("a b:1", "no address")]
+        for (input, expected) in
+            [("", "HOST:PORT"), ("http://", "HOST:PORT"), ("ftp://h", "https"), ("a b:1", "not a valid URL")]
         {
-            let error = format!("{:#}", base_url(typed).unwrap_err());
-            assert!(error.contains(why), "{typed} says {error}");
+            let error = format!("{:#}", parse_base_url(input).unwrap_err());
+            assert!(error.contains(expected), "{input}: {error}");
         }
     }
 
     #[test]
-    fn a_certificate_that_is_not_trusted_is_no_missing_server() {
-        for (error, why) in [
+    fn distinguishes_certificate_errors_from_connection_errors() {
+        for (error, expected) in [
             ("invalid peer certificate: UnknownIssuer", "--ca-file"),
-            ("invalid peer certificate: Expired", "does not hold"),
+            ("invalid peer certificate: Expired", "is invalid"),
             ("connection refused", "is tricord running?"),
         ] {
-            let said = unanswered(anyhow::anyhow!(error).context("client error"), "https://h/").to_string();
-            assert!(said.contains("https://h/") && said.contains(why), "{error} says {said}");
+            let message =
+                explain_connection_error(anyhow::anyhow!(error).context("client error"), "https://h/")
+                    .to_string();
+            assert!(message.contains("https://h/") && message.contains(expected), "{error}: {message}");
         }
     }
 }

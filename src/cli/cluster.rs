@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use tokio::time::timeout;
-use tricord_metadata_client::{Cluster, Dial, Tcp};
+use tricord_metadata_client::{ClusterHandle, Dialer, TcpDialer};
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
@@ -21,95 +21,99 @@ use crate::cli::{backup, client};
 use crate::config::Settings;
 
 /// Timeout for a metadata member to respond to the reachability probe.
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Creates, inspects, changes, backs up and restores a cluster
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct ClusterArguments {
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    Init(init::Arguments),
-    Status(status::Arguments),
+pub(crate) enum ClusterCommand {
+    Init(init::InitArguments),
+    Status(status::StatusArguments),
     Backup(backup::create::BackupArguments),
     Backups(backup::list::ListArguments),
     Restore(backup::restore::RestoreArguments),
-    Recover(recover::Arguments),
-    Limits(limits::Arguments),
-    Gone(gone::Arguments),
+    Recover(recover::RecoverArguments),
+    Limits(limits::LimitsArguments),
+    Gone(gone::GoneArguments),
     Join(members::JoinArguments),
     Remove(members::RemoveArguments),
     Replace(members::ReplaceArguments),
-    Drain(drain::Arguments),
+    Drain(drain::DrainArguments),
 }
 
 /// Runs a `cluster` subcommand.
-pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
-    let addresses = addresses(settings);
+pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<()> {
+    let addresses = metadata_addresses(settings);
     match &command {
-        Command::Backup(arguments) if !arguments.data_nodes.is_empty() => {
+        ClusterCommand::Backup(arguments) if !arguments.data_nodes.is_empty() => {
             return backup::create::run_without_metadata(arguments).await;
         }
         // Scheduled backups retry while the metadata group is unreachable, so they skip the probe.
-        Command::Backup(arguments) if arguments.schedule.every.is_some() => {
-            return backup::schedule::run(&Cluster::connect(&addresses)?, arguments, settings).await;
+        ClusterCommand::Backup(arguments) if arguments.schedule.every.is_some() => {
+            return backup::schedule::run(&ClusterHandle::connect(&addresses)?, arguments, settings).await;
         }
-        Command::Backups(arguments) => return backup::list::run(arguments).await,
+        ClusterCommand::Backups(arguments) => return backup::list::run(arguments).await,
         // `init` waits for the members, which may still be starting.
-        Command::Init(_) => {}
-        _ => anybody_there(&addresses).await?,
+        ClusterCommand::Init(_) => {}
+        _ => ensure_metadata_reachable(&addresses).await?,
     }
-    let cluster = Cluster::connect(&addresses)?;
+    let cluster = ClusterHandle::connect(&addresses)?;
     match command {
-        Command::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
-        Command::Status(arguments) => status::run(&cluster, &arguments).await,
-        Command::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
-        Command::Backups(arguments) => backup::list::run(&arguments).await,
-        Command::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,
-        Command::Recover(arguments) => recover::run(&cluster, addresses, &arguments).await,
-        Command::Limits(arguments) => limits::run(&cluster, &arguments).await,
-        Command::Gone(arguments) => gone::run(&cluster, &arguments).await,
-        Command::Join(arguments) => members::join(&cluster, &arguments).await,
-        Command::Remove(arguments) => members::remove(&cluster, &arguments).await,
-        Command::Replace(arguments) => members::replace(&cluster, &arguments).await,
-        Command::Drain(arguments) => drain::run(&cluster, &arguments).await,
+        ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
+        ClusterCommand::Status(arguments) => status::run(&cluster, &arguments).await,
+        ClusterCommand::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
+        ClusterCommand::Backups(arguments) => backup::list::run(&arguments).await,
+        ClusterCommand::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,
+        ClusterCommand::Recover(arguments) => recover::run(&cluster, addresses, &arguments).await,
+        ClusterCommand::Limits(arguments) => limits::run(&cluster, &arguments).await,
+        ClusterCommand::Gone(arguments) => gone::run(&cluster, &arguments).await,
+        ClusterCommand::Join(arguments) => members::join(&cluster, &arguments).await,
+        ClusterCommand::Remove(arguments) => members::remove(&cluster, &arguments).await,
+        ClusterCommand::Replace(arguments) => members::replace(&cluster, &arguments).await,
+        ClusterCommand::Drain(arguments) => drain::run(&cluster, &arguments).await,
     }
 }
 
 /// Returns the addresses of the metadata members: `--metadata` if set, otherwise the RPC address of a single
 /// process.
-fn addresses(settings: &Settings) -> Vec<String> {
+fn metadata_addresses(settings: &Settings) -> Vec<String> {
     match settings.metadata.as_slice() {
-        [] => vec![client::listener(&settings.rpc_listen)],
-        given => given.to_vec(),
+        [] => vec![client::connect_address(&settings.rpc_listen)],
+        configured => configured.to_vec(),
     }
 }
 
 /// Connects to the configured metadata group. Fails if no member is reachable.
-pub(crate) async fn connect(settings: &Settings) -> Result<Cluster> {
-    let addresses = addresses(settings);
-    anybody_there(&addresses).await?;
-    Ok(Cluster::connect(&addresses)?)
+pub(crate) async fn connect(settings: &Settings) -> Result<ClusterHandle> {
+    let addresses = metadata_addresses(settings);
+    ensure_metadata_reachable(&addresses).await?;
+    Ok(ClusterHandle::connect(&addresses)?)
 }
 
 /// Probes the members and fails if none responds, so that commands do not wait for their full timeout.
-async fn anybody_there(addresses: &[String]) -> Result<()> {
+async fn ensure_metadata_reachable(addresses: &[String]) -> Result<()> {
     let mut reasons = Vec::new();
     for address in addresses {
-        let member = Tcp.metadata(address)?;
+        let member = TcpDialer.metadata(address)?;
         // A member responds to this request in any state. An older version rejects it as invalid, which also
         // shows that it is reachable.
-        let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
-        match timeout(CONNECT_LIMIT, member.raft(who)).await {
+        let identity_request =
+            pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
+        match timeout(CONNECT_TIMEOUT, member.raft(identity_request)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) if error.kind == ErrorKind::Invalid => return Ok(()),
             Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
-            Err(_) => reasons.push(format!("{address}: no answer within {} s", CONNECT_LIMIT.as_secs())),
+            Err(_) => reasons.push(format!("{address}: timed out after {} s", CONNECT_TIMEOUT.as_secs())),
         }
     }
     let reasons = reasons.join("; ");
-    bail!("no metadata member answers ({reasons}): give their --rpc-listen with --metadata HOST:PORT,…")
+    bail!(
+        "no metadata member is reachable ({reasons}); set --metadata HOST:PORT,… to the members' \
+         --rpc-listen addresses"
+    )
 }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, value_parser};
 
-use crate::config::settings::{self, Setting};
+use crate::config::settings::{self, SettingSpec};
 
 /// Commands that run a role or print the settings, each with the settings section that its help lists.
-const ROLES: [(&str, Option<&str>); 6] = [
+const ROLE_COMMANDS: [(&str, Option<&str>); 6] = [
     ("all", None),
     ("config", None),
     ("ingester", Some("ingester")),
@@ -18,7 +18,7 @@ const ROLES: [(&str, Option<&str>); 6] = [
 ];
 
 /// The subcommands of `tricord cluster` and the settings that each accepts.
-const CLUSTER: [(&str, &[&str]); 12] = [
+const CLUSTER_COMMANDS: [(&str, &[&str]); 12] = [
     ("init", &["metadata", "replicas", "min_insync", "shards"]),
     ("status", &["metadata"]),
     ("backup", &["metadata", "rpc_listen", "web_config", "access"]),
@@ -34,7 +34,7 @@ const CLUSTER: [(&str, &[&str]); 12] = [
 ];
 
 /// The subcommands of `tricord tenant` and the settings that each accepts.
-const TENANT: [(&str, &[&str]); 7] = [
+const TENANT_COMMANDS: [(&str, &[&str]); 7] = [
     ("list", &["metadata", "rpc_listen"]),
     ("limits", &["metadata", "rpc_listen"]),
     ("import", &["metadata", "rpc_listen"]),
@@ -46,28 +46,29 @@ const TENANT: [(&str, &[&str]); 7] = [
 
 /// Adds the flags for settings to `root`, which must already have all subcommands.
 pub(super) fn add_flags(root: Command) -> Command {
-    let mut root = with_all(root, None);
-    for (name, section) in ROLES {
-        root = root.mut_subcommand(name, |command| with_all(command, section));
+    let mut root = with_all_settings(root, None);
+    for (name, section) in ROLE_COMMANDS {
+        root = root.mut_subcommand(name, |command| with_all_settings(command, section));
     }
-    let file = config_file().help("YAML file of the tricord to ask, where --url does not say");
+    let file =
+        config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
     for name in ["query", "logs"] {
         root = root.mut_subcommand(name, |command| command.arg(file.clone()));
     }
     root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(file)))
-        .mut_subcommand("cluster", |cluster| with_some(cluster, &CLUSTER))
-        .mut_subcommand("tenant", |tenant| with_some(tenant, &TENANT))
+        .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
+        .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))
 }
 
 /// Adds flags for the listed settings to each subcommand of `group`.
-fn with_some(mut group: Command, commands: &[(&'static str, &[&str])]) -> Command {
+fn with_listed_settings(mut group: Command, commands: &[(&'static str, &[&str])]) -> Command {
     for (name, paths) in commands {
         group = group.mut_subcommand(name, |command| {
             // Every subcommand calls other processes and therefore needs `rpc_tls`.
-            let is_wanted =
-                |setting: &&Setting| setting.path == "rpc_tls" || paths.contains(&setting.path.as_str());
-            let wanted = settings::all().iter().filter(is_wanted);
-            command.arg(config_file()).args(wanted.flat_map(flags))
+            let is_accepted =
+                |setting: &&SettingSpec| setting.path == "rpc_tls" || paths.contains(&setting.path.as_str());
+            let accepted = settings::all().iter().filter(is_accepted);
+            command.arg(config_file_flag()).args(accepted.flat_map(flags_with_aliases))
         });
     }
     group
@@ -75,61 +76,61 @@ fn with_some(mut group: Command, commands: &[(&'static str, &[&str])]) -> Comman
 
 /// Adds a flag for every setting. Flags of other roles are accepted but hidden, so that a script can pass the
 /// same flags to all processes.
-fn with_all(command: Command, section: Option<&str>) -> Command {
+fn with_all_settings(command: Command, section: Option<&str>) -> Command {
     // A later flag overrides an earlier one, so that scripts can append to a command line.
-    let mut command = command.args_override_self(true).arg(config_file());
+    let mut command = command.args_override_self(true).arg(config_file_flag());
     for setting in settings::all() {
         // The proxy evaluates rules, so its help also lists the `rules` section.
-        let is_own = setting.section().is_none()
+        let belongs_to_role = setting.section().is_none()
             || section.is_none()
             || setting.section() == section
             || (setting.section(), section) == (Some("rules"), Some("proxy"));
-        for flag in flags(setting) {
-            let is_hidden = !is_own || flag.is_hide_set();
+        for flag in flags_with_aliases(setting) {
+            let is_hidden = !belongs_to_role || flag.is_hide_set();
             command = command.arg(flag.hide(is_hidden).hide_short_help(setting.section().is_some()));
         }
     }
     command
 }
 
-fn config_file() -> Arg {
+fn config_file_flag() -> Arg {
     Arg::new("config")
         .long("config")
         .value_name("FILE")
         .env("TRICORD_CONFIG")
         .hide_env(true)
-        .help("YAML file with settings [env: TRICORD_CONFIG]")
+        .help("YAML settings file [env: TRICORD_CONFIG]")
         .value_parser(value_parser!(PathBuf))
         .display_order(0)
 }
 
 /// Returns the flag of a setting, and hidden flags for its deprecated names.
-fn flags(setting: &Setting) -> impl Iterator<Item = Arg> {
-    let older = settings::older_names(&setting.path).map(move |name| {
+fn flags_with_aliases(setting: &SettingSpec) -> impl Iterator<Item = Arg> {
+    let deprecated = settings::deprecated_names(&setting.path).map(move |name| {
         // The last flag wins, under any of its names. The value is optional so that `--help` works after this
         // flag too.
         Arg::new(name.to_owned())
-            .long(settings::flag(name))
+            .long(settings::flag_name(name))
             .overrides_with(setting.path.clone())
             .num_args(0..=1)
             .default_missing_value("")
             .hide(true)
     });
-    std::iter::once(flag(setting)).chain(older)
+    std::iter::once(setting_flag(setting)).chain(deprecated)
 }
 
-fn flag(setting: &Setting) -> Arg {
+fn setting_flag(setting: &SettingSpec) -> Arg {
     let heading = match setting.section() {
         None => "Settings".to_owned(),
         Some(section) => format!("Settings of the {}", section.replace('_', " ")),
     };
     let arg = Arg::new(setting.path.clone())
-        .long(settings::flag(&setting.path))
+        .long(settings::flag_name(&setting.path))
         .help(setting.help())
         .help_heading(heading)
         .action(ArgAction::Set);
     match setting.path.as_str() {
-        _ if setting.is_switch() => arg
+        _ if setting.is_boolean() => arg
             .num_args(0..=1)
             .require_equals(true)
             .default_missing_value("true")
@@ -138,6 +139,6 @@ fn flag(setting: &Setting) -> Arg {
         "log_format" => {
             arg.value_parser(PossibleValuesParser::new(setting.choices.clone())).hide_possible_values(true)
         }
-        _ => arg.value_name(setting.value.clone()),
+        _ => arg.value_name(setting.value_name.clone()),
     }
 }

@@ -12,7 +12,7 @@ use crate::cli;
 
 /// Generates man pages and shell completions
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct GenerateArguments {
     /// Output directory; files are written to DIR/man/man1 and DIR/completions
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -20,21 +20,21 @@ pub(crate) struct Arguments {
 
 /// Uses each command's short usage line as its man page synopsis. The default synopsis would fill a page with
 /// the flags of all settings.
-fn with_usage(command: Command) -> Command {
-    let mut command = command.mut_subcommands(with_usage);
+fn with_short_usage(command: Command) -> Command {
+    let mut command = command.mut_subcommands(with_short_usage);
     let usage = command.render_usage().to_string();
     command.override_usage(usage.trim_start_matches("Usage: ").to_owned())
 }
 
 /// Runs the command.
-pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+pub(crate) fn run(arguments: &GenerateArguments) -> Result<()> {
     let (man, completions) = (arguments.dir.join("man/man1"), arguments.dir.join("completions"));
     for dir in [&man, &completions] {
-        create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
     let mut command = cli::command();
     command.build();
-    clap_mangen::generate_to(with_usage(command), &man).context("cannot write man pages")?;
+    clap_mangen::generate_to(with_short_usage(command), &man).context("cannot write man pages")?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         clap_complete::generate_to(shell, &mut cli::command(), "tricord", &completions)
             .with_context(|| format!("cannot write completions for {shell}"))?;

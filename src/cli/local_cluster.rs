@@ -14,16 +14,16 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use reqwest::StatusCode;
 use tokio::time::Instant;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_runtime::Shutdown;
 use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata::InitRequest;
 
-use self::children::Children;
+use self::children::ChildSupervisor;
 use self::nodes::DrainedNodes;
-use self::plan::{Process, Topology};
+use self::plan::{ChildProcess, ClusterTopology};
 use crate::cli::table;
-use crate::cli::{self, Parent};
+use crate::cli::{self, ParentArguments};
 use crate::config::CliOverrides;
 use crate::config::Settings;
 use crate::config::web_config;
@@ -38,7 +38,7 @@ Examples:
 /// Runs a multi-process cluster on this machine until Ctrl-C
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct Arguments {
+pub(crate) struct LocalClusterArguments {
     /// Number of metadata members
     #[arg(long, value_name = "N", default_value_t = 3)]
     metadata: u16,
@@ -68,7 +68,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 64)]
     shards: u32,
     /// Timeout for all processes to become ready
-    #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = cli::seconds)]
+    #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = cli::parse_duration)]
     ready_timeout: Duration,
     /// Do not restart processes that exit
     #[arg(long)]
@@ -77,7 +77,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     add_node: bool,
     #[command(flatten)]
-    pub(crate) parent: Parent,
+    pub(crate) parent: ParentArguments,
     /// Flags to pass to every process, after `--`
     #[arg(last = true)]
     flags: Vec<String>,
@@ -87,77 +87,78 @@ pub(crate) struct Arguments {
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for fetching the drained nodes from the metadata group while the cluster runs.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for fetching the drained nodes at startup, when the members must first elect a leader.
-const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the settings that the child processes will load from `flags`, the settings file and the
 /// environment.
-fn settings_by(flags: &[String]) -> Result<Settings> {
-    let line = ["tricord", "all"].into_iter().chain(flags.iter().map(String::as_str));
+fn settings_from_flags(flags: &[String]) -> Result<Settings> {
+    let command_line = ["tricord", "all"].into_iter().chain(flags.iter().map(String::as_str));
     let mut command = cli::command();
-    let matches = command.try_get_matches_from_mut(line).context("the flags behind `--`")?;
-    CliOverrides::read(&command, &matches).map_err(anyhow::Error::msg)?.load_settings()
+    let matches = command.try_get_matches_from_mut(command_line).context("invalid flags after `--`")?;
+    CliOverrides::from_matches(&command, &matches).map_err(anyhow::Error::msg)?.load_settings()
 }
 
 /// Runs the cluster until shutdown.
-pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()> {
-    let topology = Topology::new(arguments)?;
-    let settings = settings_by(&arguments.flags)?;
+pub(crate) async fn run(arguments: &LocalClusterArguments, shutdown: Shutdown) -> Result<()> {
+    let topology = ClusterTopology::new(arguments)?;
+    let settings = settings_from_flags(&arguments.flags)?;
     // This process also makes RPCs to its children.
-    web_config::open_peers(&settings.rpc_tls)?;
+    web_config::load_rpc_tls(&settings.rpc_tls)?;
     if arguments.add_node {
-        return add::ask(&topology.dir).await;
+        return add::request_node(&topology.dir).await;
     }
     let _lock = data_dir::lock(&topology.dir)?;
-    let list = topology.dir.join("cluster.json");
-    remove_stale(&list)?;
+    let list_path = topology.dir.join("cluster.json");
+    remove_process_list(&list_path)?;
     let processes = plan::processes(&topology);
-    refuse_taken_ports(&processes)?;
-    let (mut children, mut drained) = (Children::new(&topology.dir)?, DrainedNodes::load(&topology.dir)?);
+    ensure_ports_free(&processes)?;
+    let (mut children, mut drained) =
+        (ChildSupervisor::new(&topology.dir)?, DrainedNodes::load(&topology.dir)?);
     let ready = tokio::select! {
-        ready = bring_up(&mut children, processes, &topology, &mut drained, Instant::now() + arguments.ready_timeout) => ready,
+        ready = start_cluster(&mut children, processes, &topology, &mut drained, Instant::now() + arguments.ready_timeout) => ready,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("stopped before the cluster was ready")),
     };
     if let Err(error) = ready {
         children.stop().await;
         return Err(error);
     }
-    write_list(&list, children.processes())?;
-    table::print(&describe(children.processes(), &topology, &settings))?;
-    look_after(&mut children, topology, drained, &list, !arguments.no_restart, &shutdown).await?;
+    write_process_list(&list_path, children.processes())?;
+    table::print(&render_summary(children.processes(), &topology, &settings))?;
+    supervise(&mut children, topology, drained, &list_path, !arguments.no_restart, &shutdown).await?;
     tracing::info!("stopping the cluster's processes");
     children.stop().await;
-    remove_stale(&list)
+    remove_process_list(&list_path)
 }
 
 /// Restarts exited processes and adds data nodes on request until shutdown.
-async fn look_after(
-    children: &mut Children,
-    mut topology: Topology,
+async fn supervise(
+    children: &mut ChildSupervisor,
+    mut topology: ClusterTopology,
     mut drained: DrainedNodes,
-    list: &Path,
+    list_path: &Path,
     restart: bool,
     shutdown: &Shutdown,
 ) -> Result<()> {
-    let mut asked = add::requests()?;
-    let cluster = Cluster::connect(&children.addresses("metadata"))?;
+    let mut add_requests = add::listen_for_requests()?;
+    let cluster = ClusterHandle::connect(&children.rpc_addresses("metadata"))?;
     let mut ticks = tokio::time::interval(WATCH_INTERVAL);
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
             _ = ticks.tick() => {
-                if children.lacks_data_node() {
-                    drained.refresh(&cluster, children.processes(), ANSWER_LIMIT).await?;
+                if children.has_stopped_data_node() {
+                    drained.refresh(&cluster, children.processes(), RESPONSE_TIMEOUT).await?;
                 }
-                if children.look(restart, &drained) {
-                    write_list(list, children.processes())?;
+                if children.poll(restart, &drained) {
+                    write_process_list(list_path, children.processes())?;
                 }
             },
-            _ = asked.recv() => tokio::select! {
+            _ = add_requests.recv() => tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                added = add::one_node(children, &mut topology) => match added {
-                    Ok(()) => write_list(list, children.processes())?,
+                added = add::start_node(children, &mut topology) => match added {
+                    Ok(()) => write_process_list(list_path, children.processes())?,
                     Err(error) => tracing::error!(error = format!("{error:#}"), "cannot add a data node"),
                 },
             },
@@ -167,13 +168,13 @@ async fn look_after(
 
 /// Fails if a port is in use. Otherwise the health endpoint of an unrelated process could be mistaken for
 /// that of a child.
-fn refuse_taken_ports(processes: &[Process]) -> Result<()> {
+fn ensure_ports_free(processes: &[ChildProcess]) -> Result<()> {
     for process in processes {
         let others = [&process.rpc, &process.otlp_grpc, &process.otlp_http];
         for address in std::iter::once(&process.http).chain(others.into_iter().flatten()) {
             TcpListener::bind(address).with_context(|| {
                 format!(
-                    "{} cannot have {address}: stop what runs there, or choose another --base-port",
+                    "{} cannot bind {address}; stop the process that uses it, or choose another --base-port",
                     process.name
                 )
             })?;
@@ -182,10 +183,10 @@ fn refuse_taken_ports(processes: &[Process]) -> Result<()> {
     Ok(())
 }
 
-fn remove_stale(list: &Path) -> Result<()> {
-    match std::fs::remove_file(list) {
+fn remove_process_list(list_path: &Path) -> Result<()> {
+    match std::fs::remove_file(list_path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", list.display()))
+            Err(error).with_context(|| format!("cannot remove {}", list_path.display()))
         }
         _ => Ok(()),
     }
@@ -194,46 +195,46 @@ fn remove_stale(list: &Path) -> Result<()> {
 /// Starts all processes, creates the cluster if it is new, and waits until every process is ready. The
 /// metadata members start first, because they report which data nodes are drained and assign node IDs in
 /// order.
-async fn bring_up(
-    children: &mut Children,
-    processes: Vec<Process>,
-    topology: &Topology,
+async fn start_cluster(
+    children: &mut ChildSupervisor,
+    processes: Vec<ChildProcess>,
+    topology: &ClusterTopology,
     drained: &mut DrainedNodes,
     deadline: Instant,
 ) -> Result<()> {
     let (metadata, mut others): (Vec<_>, Vec<_>) =
         processes.into_iter().partition(|process| process.role == "metadata");
     metadata.into_iter().try_for_each(|process| children.add(process))?;
-    let cluster = Cluster::connect(&children.addresses("metadata"))?;
+    let cluster = ClusterHandle::connect(&children.rpc_addresses("metadata"))?;
     // If a data node has registered before, the cluster exists, even if the metadata members have lost their
     // disks.
     if !nodes::any_registered(&others, &topology.dir)? {
-        create(children, &cluster, topology, deadline).await?;
+        create_cluster(children, &cluster, topology, deadline).await?;
     }
-    let left = || deadline.saturating_duration_since(Instant::now());
-    let beating = nodes::enlist(&cluster, &mut others, &topology.dir, left()).await?;
-    drained.refresh(&cluster, &others, left().min(FIRST_ANSWER_LIMIT)).await?;
+    let remaining = || deadline.saturating_duration_since(Instant::now());
+    let heartbeats = nodes::register_nodes(&cluster, &mut others, &topology.dir, remaining()).await?;
+    drained.refresh(&cluster, &others, remaining().min(STARTUP_TIMEOUT)).await?;
     for process in others {
         if drained.contains(&process) {
-            tracing::info!(process = process.name, node = process.id, "it is drained, and stays off");
+            tracing::info!(process = process.name, node = process.id, "not starting drained data node");
         } else {
             children.add(process)?;
         }
     }
-    let all = children.processes().iter().map(|p| (p.name.clone(), p.http.clone())).collect();
-    wait_ready(all, deadline, || children.fail_if_ended()).await?;
-    drop(beating);
-    take_ids(children, &cluster).await
+    let endpoints = children.processes().iter().map(|p| (p.name.clone(), p.http.clone())).collect();
+    wait_ready(endpoints, deadline, || children.fail_if_exited()).await?;
+    drop(heartbeats);
+    update_process_ids(children, &cluster).await
 }
 
 /// Creates the cluster as soon as all metadata members respond. Succeeds if it already exists.
-async fn create(
-    children: &mut Children,
-    cluster: &Cluster,
-    topology: &Topology,
+async fn create_cluster(
+    children: &mut ChildSupervisor,
+    cluster: &ClusterHandle,
+    topology: &ClusterTopology,
     deadline: Instant,
 ) -> Result<()> {
-    let members = children.addresses("metadata");
+    let members = children.rpc_addresses("metadata");
     let request = InitRequest {
         members,
         shards: topology.shards,
@@ -242,19 +243,20 @@ async fn create(
         recover: None,
     };
     loop {
-        children.fail_if_ended()?;
-        let limit = Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()));
-        match cluster.init(request.clone(), limit).await {
+        children.fail_if_exited()?;
+        let timeout = Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()));
+        match cluster.init(request.clone(), timeout).await {
             Ok(created) => {
                 tracing::info!(cluster = created.cluster_id, "cluster created");
                 return Ok(());
             }
             Err(error) if error.kind == ErrorKind::Conflict => return Ok(()),
             Err(error) if Instant::now() > deadline => {
-                return Err(error).context("the metadata members did not come up in time; see their logs");
+                return Err(error)
+                    .context("timed out waiting for the metadata members to start; see their logs");
             }
             Err(error) => {
-                tracing::debug!(%error, "the metadata members are not there yet");
+                tracing::debug!(%error, "metadata members are not reachable yet");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -266,43 +268,43 @@ async fn create(
 async fn wait_ready(
     mut waiting: Vec<(String, String)>,
     deadline: Instant,
-    mut look: impl FnMut() -> Result<()>,
+    mut check_children: impl FnMut() -> Result<()>,
 ) -> Result<()> {
     // These are our own children on loopback ports, so their certificates need no verification.
     let client =
         reqwest::Client::builder().timeout(Duration::from_secs(2)).tls_danger_accept_invalid_certs(true);
     let client = client.build()?;
     loop {
-        look()?;
-        let mut still = Vec::new();
+        check_children()?;
+        let mut not_ready = Vec::new();
         let mut reason = String::new();
         for (name, http) in waiting {
-            let ask = |scheme: &str| client.get(format!("{scheme}://{http}/health/ready")).send();
-            let mut answer = ask("http").await;
-            if answer.as_ref().is_ok_and(|answer| answer.status() == StatusCode::BAD_REQUEST) {
-                answer = ask("https").await;
+            let probe = |scheme: &str| client.get(format!("{scheme}://{http}/health/ready")).send();
+            let mut result = probe("http").await;
+            if result.as_ref().is_ok_and(|result| result.status() == StatusCode::BAD_REQUEST) {
+                result = probe("https").await;
             }
-            match answer {
+            match result {
                 Ok(response) if response.status().is_success() => continue,
                 Ok(response) => reason = format!("{name}: {}", response.text().await.unwrap_or_default()),
                 Err(error) => reason = format!("{name}: {error}"),
             }
-            still.push((name, http));
+            not_ready.push((name, http));
         }
-        if still.is_empty() {
+        if not_ready.is_empty() {
             return Ok(());
         }
         if Instant::now() > deadline {
-            let (count, are) = (still.len() as u64, if still.len() == 1 { "is" } else { "are" });
-            bail!("{} {are} not ready in time; {reason}", table::many(count, "process"));
+            let (count, verb) = (not_ready.len() as u64, if not_ready.len() == 1 { "is" } else { "are" });
+            bail!("timed out: {} {verb} not ready; {reason}", table::format_count(count, "process"));
         }
-        waiting = still;
+        waiting = not_ready;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// Replaces each process's ordinal with the ID that the metadata group assigned to it.
-async fn take_ids(children: &mut Children, cluster: &Cluster) -> Result<()> {
+async fn update_process_ids(children: &mut ChildSupervisor, cluster: &ClusterHandle) -> Result<()> {
     let status = cluster.status(Duration::from_secs(10)).await?;
     let nodes = status.map.unwrap_or_default().nodes;
     for process in children.processes_mut() {
@@ -322,17 +324,17 @@ async fn take_ids(children: &mut Children, cluster: &Cluster) -> Result<()> {
 }
 
 /// Writes `cluster.json` through a temporary file, so that a reader never sees a partial file.
-fn write_list(list: &Path, processes: &[Process]) -> Result<()> {
-    let fresh = list.with_extension("json.new");
+fn write_process_list(list_path: &Path, processes: &[ChildProcess]) -> Result<()> {
+    let temp_path = list_path.with_extension("json.new");
     let write = || {
-        let running: Vec<&Process> = processes.iter().filter(|process| process.pid.is_some()).collect();
-        std::fs::write(&fresh, serde_json::to_vec_pretty(&running)?)?;
-        std::fs::rename(&fresh, list)
+        let running: Vec<&ChildProcess> = processes.iter().filter(|process| process.pid.is_some()).collect();
+        std::fs::write(&temp_path, serde_json::to_vec_pretty(&running)?)?;
+        std::fs::rename(&temp_path, list_path)
     };
-    write().with_context(|| format!("cannot write {}", list.display()))
+    write().with_context(|| format!("cannot write {}", list_path.display()))
 }
 
-fn describe(processes: &[Process], topology: &Topology, settings: &Settings) -> String {
+fn render_summary(processes: &[ChildProcess], topology: &ClusterTopology, settings: &Settings) -> String {
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     let rows = processes.iter().map(|process| {
         vec![
@@ -346,20 +348,23 @@ fn describe(processes: &[Process], topology: &Topology, settings: &Settings) -> 
             or_dash(&process.otlp_http),
         ]
     });
-    let heads = ["name", "role", "id", "pid", "http", "rpc", "otlp grpc", "otlp http"];
-    let mut text = table::render(&heads, &rows.collect::<Vec<_>>());
-    let http_of =
+    let headers = ["name", "role", "id", "pid", "http", "rpc", "otlp grpc", "otlp http"];
+    let mut text = table::render(&headers, &rows.collect::<Vec<_>>());
+    let http_address =
         |role: &str| processes.iter().find(|process| process.role == role).map(|process| &process.http);
     let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
-    text.push_str(&format!("\nlogs and data in {}; Ctrl-C stops everything\n", topology.dir.display()));
-    if let Some(http) = http_of("ingester") {
+    text.push_str(&format!(
+        "\nlogs and data are in {}; press Ctrl-C to stop all processes\n",
+        topology.dir.display()
+    ));
+    if let Some(http) = http_address("ingester") {
         text.push_str(&format!(
-            "send:  echo 'hello 1' | curl --data-binary @- {scheme}://{http}/api/v1/import/prometheus\n"
+            "write:  echo 'hello 1' | curl --data-binary @- {scheme}://{http}/api/v1/import/prometheus\n"
         ));
     }
-    if let Some(http) = http_of("proxy") {
-        text.push_str(&format!("ask:   tricord query --url {scheme}://{http} hello\n"));
-        text.push_str(&format!("look:  {scheme}://{http}/ui/cluster\n"));
+    if let Some(http) = http_address("proxy") {
+        text.push_str(&format!("query:  tricord query --url {scheme}://{http} hello\n"));
+        text.push_str(&format!("web UI: {scheme}://{http}/ui/cluster\n"));
     }
     let metadata =
         processes.iter().filter(|process| process.role == "metadata").filter_map(|p| p.rpc.as_deref());
@@ -368,7 +373,7 @@ fn describe(processes: &[Process], topology: &Topology, settings: &Settings) -> 
         Some(file) => format!(" --rpc-tls {file}"),
     };
     text.push_str(&format!(
-        "state: tricord cluster status --metadata {}{rpc_tls}\n",
+        "status: tricord cluster status --metadata {}{rpc_tls}\n",
         metadata.collect::<Vec<_>>().join(",")
     ));
     text

@@ -18,30 +18,30 @@ use tokio::net::unix::pipe::Sender;
 use tricord_runtime::Shutdown;
 
 use self::dedup::LineDeduplicator;
-use self::follow::{Follow, refusal};
-use self::lines::Line;
-use crate::cli::client::{ClientOptions, HttpResponse, Server};
+use self::follow::{LogFollower, response_error};
+use self::lines::LogLine;
+use crate::cli::client::{ApiClient, ClientOptions, HttpResponse};
 use crate::cli::{self, stderr, table};
 use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
 Examples:
   tricord logs                                     the newest lines of all streams
-  tricord logs --follow '{service_name=\"shop\"}'    and then those that come
+  tricord logs --follow '{service_name=\"shop\"}'    tail new lines
   tricord logs '{service_name=\"shop\"} |= \"error\" | json | status >= 500' --since 1d --limit 20
-  tricord logs '|= \"timeout\"'                      in all streams
-  tricord logs '|= \"panic\"' --context 5            and what stood around them
-  tricord logs --all --since 1d --json > day.json  everything, however much
-  tricord logs --tenant tricord -f                 what tricord logs itself
+  tricord logs '|= \"timeout\"'                      search all streams
+  tricord logs '|= \"panic\"' --context 5            include surrounding lines
+  tricord logs --all --since 1d --json > day.json  export without a line limit
+  tricord logs --tenant tricord -f                 tail tricord's own logs
   tricord logs --json | jq -r .labels.trace_id";
 
 /// Selects all streams, because every stream has this label.
-const ALL: &str = "{service_name=~\".+\"}";
+const ALL_STREAMS_SELECTOR: &str = "{service_name=~\".+\"}";
 
 /// Prints or tails log lines from a running Tricord or Loki server
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct Arguments {
+pub(crate) struct LogsArguments {
     /// LogQL stream selector, pipeline, or both [default: all streams]
     query: Option<String>,
     /// Keep printing new lines until Ctrl-C
@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
     #[arg(short = 'C', long, value_name = "LINES", conflicts_with = "follow")]
     context: Option<usize>,
     /// Length of the time range to search
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = cli::seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = cli::parse_duration)]
     since: Duration,
     /// Start of the time range, as RFC 3339 or Unix seconds
     #[arg(long, value_name = "TIME", conflicts_with_all = ["since", "follow"])]
@@ -78,102 +78,118 @@ pub(crate) struct Arguments {
     allow_partial: bool,
 }
 
-impl Arguments {
+impl LogsArguments {
     /// Returns the query. An empty query or a bare pipeline applies to all streams.
-    fn query(&self) -> Cow<'_, str> {
+    fn full_query(&self) -> Cow<'_, str> {
         match self.query.as_deref().map(str::trim).unwrap_or_default() {
-            "" => ALL.into(),
-            pipeline if pipeline.starts_with(['|', '!']) => format!("{ALL} {pipeline}").into(),
+            "" => ALL_STREAMS_SELECTOR.into(),
+            pipeline if pipeline.starts_with(['|', '!']) => {
+                format!("{ALL_STREAMS_SELECTOR} {pipeline}").into()
+            }
             query => query.into(),
         }
     }
 
     /// Returns the API parameters for the query and its time range.
-    fn form(&self, query: &str) -> Vec<(&'static str, String)> {
-        let mut form = vec![("query", query.to_owned()), ("since", lines::duration(self.since))];
-        form.extend(self.start.clone().map(|start| ("start", start)));
-        form.extend(self.end.clone().map(|end| ("end", end)));
-        form
+    fn query_params(&self, query: &str) -> Vec<(&'static str, String)> {
+        let mut params = vec![("query", query.to_owned()), ("since", lines::format_duration(self.since))];
+        params.extend(self.start.clone().map(|start| ("start", start)));
+        params.extend(self.end.clone().map(|end| ("end", end)));
+        params
     }
 
     /// Prints lines. Returns false if the reader has closed stdout.
-    fn show(&self, lines: &[Line]) -> Result<bool> {
+    fn print_lines(&self, lines: &[LogLine]) -> Result<bool> {
         let text: String =
-            lines.iter().map(|line| if self.json { line.json() } else { line.text() }).collect();
-        table::write(&text)
+            lines.iter().map(|line| if self.json { line.to_json() } else { line.to_text() }).collect();
+        table::try_print(&text)
     }
 }
 
 /// Runs the command until it has printed all lines or is shut down.
-pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides, shutdown: Shutdown) -> Result<()> {
-    let server = arguments.client.server(overrides)?;
-    let query = arguments.query();
+pub(crate) async fn run(
+    arguments: &LogsArguments,
+    overrides: &CliOverrides,
+    shutdown: Shutdown,
+) -> Result<()> {
+    let server = arguments.client.api_client(overrides)?;
+    let query = arguments.full_query();
     let work = async {
         if arguments.all {
-            return export::all(arguments, &server, &query).await;
+            return export::run(arguments, &server, &query).await;
         }
-        let (answer, newest) = newest(arguments, &server, &query).await?;
+        let (response, newest) = fetch_newest(arguments, &server, &query).await?;
         if arguments.follow {
-            return follow(arguments, Follow::after(&answer, &server, &query), newest).await;
+            return print_and_follow(arguments, LogFollower::new(&response, &server, &query), newest).await;
         }
         match arguments.context {
-            Some(count) => show_around(arguments, &server, &newest, count).await?,
-            None => arguments.show(&newest).map(|_| ())?,
+            Some(count) => print_with_context(arguments, &server, &newest, count).await?,
+            None => arguments.print_lines(&newest).map(|_| ())?,
         }
         if newest.is_empty() && arguments.limit > 0 {
-            stderr::print("no lines in that time; --since 7d looks further back\n");
+            stderr::print("no lines found in the time range; try a longer one, such as --since 7d\n");
         }
-        answer.whole(arguments.allow_partial)
+        response.ensure_complete(arguments.allow_partial)
     };
     tokio::select! {
         result = work => result,
         () = shutdown.cancelled() => {
-            ensure!(arguments.follow, "stopped before the answer");
+            ensure!(arguments.follow, "interrupted before the query finished");
             Ok(())
         }
-        () = nobody_reads(), if arguments.follow => Ok(()),
+        () = stdout_closed(), if arguments.follow => Ok(()),
     }
 }
 
 /// Fetches the newest lines and returns them oldest first.
-async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(HttpResponse, Vec<Line>)> {
+async fn fetch_newest(
+    arguments: &LogsArguments,
+    server: &ApiClient,
+    query: &str,
+) -> Result<(HttpResponse, Vec<LogLine>)> {
     // Request one line even if the limit is 0, because the response validates the query and reports the
     // server's time.
-    let mut form = arguments.form(query);
-    form.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
-    let (answer, mut newest) = ask(server, &form, false).await?;
+    let mut params = arguments.query_params(query);
+    params.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
+    let (response, mut newest) = fetch_lines(server, &params, false).await?;
     newest.truncate(arguments.limit);
-    Ok((answer, newest))
+    Ok((response, newest))
 }
 
 /// Runs a range query and returns its lines, oldest first. `is_forward` must match the `direction` parameter.
-async fn ask(
-    server: &Server,
-    form: &[(&'static str, String)],
+async fn fetch_lines(
+    server: &ApiClient,
+    params: &[(&'static str, String)],
     is_forward: bool,
-) -> Result<(HttpResponse, Vec<Line>)> {
-    let form: Vec<_> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let answer = server.loki("query_range", &form, &lines::HEADERS).await?;
-    if !answer.status.is_success() {
-        return Err(refusal(&answer));
+) -> Result<(HttpResponse, Vec<LogLine>)> {
+    let params: Vec<_> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let response = server.post_loki("query_range", &params, &lines::REQUEST_HEADERS).await?;
+    if !response.status.is_success() {
+        return Err(response_error(&response));
     }
-    let is_for_lines = !answer.body.contains("\"resultType\":\"matrix\"");
-    ensure!(is_for_lines, "the query makes numbers of lines: ask it with `tricord query --language logql`");
-    let lines = lines::read(&answer.body, is_forward)?;
-    Ok((answer, lines))
+    let is_log_query = !response.body.contains("\"resultType\":\"matrix\"");
+    ensure!(is_log_query, "this is a metric query; run it with `tricord query --language logql`");
+    let lines = lines::parse_response(&response.body, is_forward)?;
+    Ok((response, lines))
 }
 
 /// Prints each match with its context, without repeating lines. `--` separates windows that do not overlap.
-async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], count: usize) -> Result<()> {
-    let mut seen = LineDeduplicator::default();
-    for (at, line) in lines.iter().enumerate() {
-        let window = context::around(server, line, &lines[at + 1..], count, arguments.allow_partial).await?;
-        let all = window.lines.len();
-        let fresh = seen.fresh_after(&window.skipped, window.lines);
-        if at > 0 && fresh.len() == all && !arguments.json && !table::write("--\n")? {
+async fn print_with_context(
+    arguments: &LogsArguments,
+    server: &ApiClient,
+    lines: &[LogLine],
+    count: usize,
+) -> Result<()> {
+    let mut deduplicator = LineDeduplicator::default();
+    for (index, line) in lines.iter().enumerate() {
+        let window =
+            context::fetch_window(server, line, &lines[index + 1..], count, arguments.allow_partial).await?;
+        let window_len = window.lines.len();
+        let new_lines = deduplicator.retain_new_after(&window.skipped, window.lines);
+        if index > 0 && new_lines.len() == window_len && !arguments.json && !table::try_print("--\n")? {
             return Ok(());
         }
-        if !arguments.show(&fresh)? {
+        if !arguments.print_lines(&new_lines)? {
             return Ok(());
         }
     }
@@ -181,22 +197,26 @@ async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], cou
 }
 
 /// Prints the newest lines and then tails new lines.
-async fn follow(arguments: &Arguments, mut follow: Follow<'_>, newest: Vec<Line>) -> Result<()> {
+async fn print_and_follow(
+    arguments: &LogsArguments,
+    mut follower: LogFollower<'_>,
+    newest: Vec<LogLine>,
+) -> Result<()> {
     // Read the follower's time range again through the follower, so that its deduplicator records the
     // existing lines.
-    let mut past = newest;
-    past.retain(|line| line.time_ns < follow.start_ns());
-    past.extend(follow.present().await?);
-    let hidden = past.len().saturating_sub(arguments.limit);
-    if !arguments.show(&past[hidden..])? {
+    let mut history = newest;
+    history.retain(|line| line.time_ns < follower.start_ns());
+    history.extend(follower.fetch_existing().await?);
+    let skip_count = history.len().saturating_sub(arguments.limit);
+    if !arguments.print_lines(&history[skip_count..])? {
         return Ok(());
     }
-    follow.run(|lines| arguments.show(&lines)).await
+    follower.run(|lines| arguments.print_lines(&lines)).await
 }
 
 /// Completes when the reader closes the stdout pipe. A failed write would detect this only after the next
 /// line arrives.
-async fn nobody_reads() {
+async fn stdout_closed() {
     let stdout = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
     // A regular file cannot be polled and has no reader that could close it.
     let Ok(stdout) = stdout else { return std::future::pending().await };
@@ -212,14 +232,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_may_be_a_part_of_one() {
-        let of = |line: &[&str]| {
-            let matches = cli::Cli::command().get_matches_from([&["tricord", "logs"], line].concat());
+    fn adds_default_selector_to_bare_pipeline() {
+        let query_for = |args: &[&str]| {
+            let matches = cli::Cli::command().get_matches_from([&["tricord", "logs"], args].concat());
             let (_, matches) = matches.subcommand().unwrap();
-            Arguments::from_arg_matches(matches).unwrap().query().into_owned()
+            LogsArguments::from_arg_matches(matches).unwrap().full_query().into_owned()
         };
-        assert_eq!(of(&[]), ALL);
-        assert_eq!(of(&["|= \"x\""]), format!("{ALL} |= \"x\""));
-        assert_eq!(of(&["-f", "{a=\"b\"} | json"]), "{a=\"b\"} | json");
+        assert_eq!(query_for(&[]), ALL_STREAMS_SELECTOR);
+        assert_eq!(query_for(&["|= \"x\""]), format!("{ALL_STREAMS_SELECTOR} |= \"x\""));
+        assert_eq!(query_for(&["-f", "{a=\"b\"} | json"]), "{a=\"b\"} | json");
     }
 }

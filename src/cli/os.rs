@@ -29,10 +29,10 @@ pub(super) fn raise_open_file_limit() {
 /// `local-cluster`.
 pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
     let Some(parent) = parent else { return Ok(()) };
-    set_parent_process_death_signal(Some(Signal::KILL)).context("cannot follow the parent process")?;
+    set_parent_process_death_signal(Some(Signal::KILL)).context("cannot set the parent death signal")?;
     // The parent may have exited before the signal was set.
     if getppid() != Pid::from_raw(parent) {
-        bail!("the parent process {parent} is gone");
+        bail!("parent process {parent} has already exited");
     }
     Ok(())
 }
@@ -40,8 +40,8 @@ pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
 /// Returns a shutdown that the first SIGINT or SIGTERM triggers. A second signal exits immediately.
 pub(super) fn shutdown_on_signals() -> Result<Shutdown> {
     let shutdown = Shutdown::new();
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot take signals")?;
-    let mut terminate = signal(SignalKind::terminate()).context("cannot take signals")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the signal handler")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install the signal handler")?;
     let triggered = shutdown.clone();
     tokio::spawn(async move {
         loop {
@@ -50,7 +50,7 @@ pub(super) fn shutdown_on_signals() -> Result<Shutdown> {
                 _ = terminate.recv() => {}
             }
             if triggered.is_triggered() {
-                stderr::print("tricord: second signal, ending at once\n");
+                stderr::print("tricord: received a second signal; exiting immediately\n");
                 std::process::exit(130);
             }
             triggered.trigger();

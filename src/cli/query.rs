@@ -10,8 +10,8 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use self::language::{Language, wants_lines};
-use crate::cli::client::{ClientOptions, HttpResponse, Server};
+use self::language::{QueryLanguage, is_log_query};
+use crate::cli::client::{ApiClient, ClientOptions, HttpResponse};
 use crate::cli::logs::lines;
 use crate::cli::{self, table};
 use crate::config::CliOverrides;
@@ -30,12 +30,12 @@ Examples:
 /// Runs a metric, log or trace query against a Tricord or Prometheus server and prints the result
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(crate) struct Arguments {
+pub(crate) struct QueryArguments {
     /// PromQL, LogQL or TraceQL expression
     expression: String,
     /// Query language [default: detected from the expression; promql if ambiguous]
     #[arg(long, value_enum, hide_possible_values = true, value_name = "promql|logql|traceql")]
-    language: Option<Language>,
+    language: Option<QueryLanguage>,
     #[command(flatten)]
     client: ClientOptions,
     /// Evaluation time of an instant query, as RFC 3339 or Unix seconds [default: now]
@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     end: Option<String>,
     /// Length of the time range, as an alternative to --start [default for logs and traces: 1h]
-    #[arg(long, value_name = "DURATION", value_parser = cli::seconds, conflicts_with = "start")]
+    #[arg(long, value_name = "DURATION", value_parser = cli::parse_duration, conflicts_with = "start")]
     since: Option<Duration>,
     /// Step of a range query
     #[arg(long, default_value = "1m")]
@@ -71,191 +71,201 @@ pub(crate) struct Arguments {
 /// The time range if neither `--start` nor `--since` is set.
 const DEFAULT_RANGE: Duration = Duration::from_secs(3600);
 
-type Form = Vec<(&'static str, String)>;
+type QueryParams = Vec<(&'static str, String)>;
 
-impl Arguments {
+impl QueryArguments {
     /// Returns whether the flags request a range query instead of an instant query.
     fn has_range(&self) -> bool {
         self.start.is_some() || self.since.is_some()
     }
 
     /// Returns the parameters that PromQL and LogQL share.
-    fn form(&self) -> Form {
+    fn common_params(&self) -> QueryParams {
         let limit = self.limit.map(|limit| ("limit", limit.to_string()));
         std::iter::once(("query", self.expression.clone())).chain(limit).collect()
     }
 
     /// Returns the endpoint and parameters for a PromQL query.
-    fn promql(&self, now: jiff::Timestamp) -> Result<(&'static str, Form)> {
-        let mut form = self.form();
+    fn promql_request(&self, now: jiff::Timestamp) -> Result<(&'static str, QueryParams)> {
+        let mut params = self.common_params();
         if self.has_range() {
-            form.extend(self.range(self.end.as_ref(), now)?);
-            form.push(("step", self.step.clone()));
+            params.extend(self.range_params(self.end.as_ref(), now)?);
+            params.push(("step", self.step.clone()));
         } else {
-            ensure!(self.end.is_none(), "--end is that of a range: give --start or --since too");
-            form.extend(self.time.clone().map(|time| ("time", time)));
+            ensure!(self.end.is_none(), "--end requires --start or --since");
+            params.extend(self.time.clone().map(|time| ("time", time)));
         }
         if self.explain {
-            form.push(("analyze", "true".to_owned()));
+            params.push(("analyze", "true".to_owned()));
         }
         let endpoint = match (self.explain, self.has_range()) {
             (true, _) => "explain",
             (false, true) => "query_range",
             (false, false) => "query",
         };
-        Ok((endpoint, form))
+        Ok((endpoint, params))
     }
 
     /// Returns the `start` and `end` parameters. The range defaults to [`DEFAULT_RANGE`].
-    fn range(&self, end: Option<&String>, now: jiff::Timestamp) -> Result<[(&'static str, String); 2]> {
+    fn range_params(
+        &self,
+        end: Option<&String>,
+        now: jiff::Timestamp,
+    ) -> Result<[(&'static str, String); 2]> {
         let end = end.cloned().unwrap_or_else(|| now.to_string());
         let start = match &self.start {
             Some(start) => start.clone(),
             None => {
-                let start = time(&end)?.checked_sub(self.since.unwrap_or(DEFAULT_RANGE));
-                start.context("--since reaches back too far")?.to_string()
+                let start = parse_time(&end)?.checked_sub(self.since.unwrap_or(DEFAULT_RANGE));
+                start.context("--since is too large")?.to_string()
             }
         };
         Ok([("start", start), ("end", end)])
     }
 
     /// Returns the endpoint and parameters for a TraceQL query.
-    fn traceql(&self, now: jiff::Timestamp) -> Result<(&'static str, Form)> {
-        let makes_series = traces::makes_series(&self.expression);
+    fn traceql_request(&self, now: jiff::Timestamp) -> Result<(&'static str, QueryParams)> {
+        let is_metric_query = traces::is_metric_query(&self.expression);
         // For `--json` and `--explain`, send the query unmodified.
-        let is_plain = self.json || self.explain;
-        let query = if is_plain { self.expression.clone() } else { traces::with_names(&self.expression) };
-        let limit = if makes_series { "maxSeries" } else { "limit" };
-        let mut form: Form = vec![("q", query)];
-        form.extend(self.limit.map(|most| (limit, most.to_string())));
-        let endpoint = if !makes_series {
+        let is_raw_output = self.json || self.explain;
+        let query =
+            if is_raw_output { self.expression.clone() } else { traces::with_span_names(&self.expression) };
+        let limit_param = if is_metric_query { "maxSeries" } else { "limit" };
+        let mut params: QueryParams = vec![("q", query)];
+        params.extend(self.limit.map(|count| (limit_param, count.to_string())));
+        let endpoint = if !is_metric_query {
             // For a trace search, `--time` is the end of the range.
-            form.extend(self.range(self.end.as_ref().or(self.time.as_ref()), now)?);
+            params.extend(self.range_params(self.end.as_ref().or(self.time.as_ref()), now)?);
             "search"
         } else if self.has_range() {
-            form.extend(self.range(self.end.as_ref(), now)?);
-            form.push(("step", self.step.clone()));
+            params.extend(self.range_params(self.end.as_ref(), now)?);
+            params.push(("step", self.step.clone()));
             "metrics/query_range"
         } else {
-            ensure!(self.end.is_none(), "--end is that of a range: give --start or --since too");
-            form.extend(self.time.clone().map(|time| ("end", time)));
+            ensure!(self.end.is_none(), "--end requires --start or --since");
+            params.extend(self.time.clone().map(|time| ("end", time)));
             "metrics/query"
         };
         if self.explain {
-            form.push(("analyze", "true".to_owned()));
+            params.push(("analyze", "true".to_owned()));
         }
-        Ok((if self.explain { "explain" } else { endpoint }, form))
+        Ok((if self.explain { "explain" } else { endpoint }, params))
     }
 
     /// Returns the endpoint and parameters for a LogQL query.
-    fn logql(&self) -> Result<(&'static str, Form)> {
-        let (endpoint, mut form) = self.logql_query()?;
+    fn logql_request(&self) -> Result<(&'static str, QueryParams)> {
+        let (endpoint, mut params) = self.logql_query_request()?;
         if self.explain {
-            form.push(("analyze", "true".to_owned()));
+            params.push(("analyze", "true".to_owned()));
         }
-        Ok((if self.explain { "explain" } else { endpoint }, form))
+        Ok((if self.explain { "explain" } else { endpoint }, params))
     }
 
-    fn logql_query(&self) -> Result<(&'static str, Form)> {
-        let (mut form, is_for_lines) = (self.form(), wants_lines(&self.expression));
-        if !is_for_lines && !self.has_range() {
-            ensure!(self.end.is_none(), "--end is that of a range: give --start or --since too");
-            form.extend(self.time.clone().map(|time| ("time", time)));
-            return Ok(("query", form));
+    fn logql_query_request(&self) -> Result<(&'static str, QueryParams)> {
+        let (mut params, is_log_query) = (self.common_params(), is_log_query(&self.expression));
+        if !is_log_query && !self.has_range() {
+            ensure!(self.end.is_none(), "--end requires --start or --since");
+            params.extend(self.time.clone().map(|time| ("time", time)));
+            return Ok(("query", params));
         }
         // For a log query, `--time` is the end of the range.
-        let end = self.end.as_ref().or(self.time.as_ref().filter(|_| is_for_lines));
-        form.extend(end.map(|end| ("end", end.clone())));
-        form.extend(self.start.clone().map(|start| ("start", start)));
-        form.extend(self.since.map(|since| ("since", lines::duration(since))));
-        if !is_for_lines {
-            form.push(("step", self.step.clone()));
+        let end = self.end.as_ref().or(self.time.as_ref().filter(|_| is_log_query));
+        params.extend(end.map(|end| ("end", end.clone())));
+        params.extend(self.start.clone().map(|start| ("start", start)));
+        params.extend(self.since.map(|since| ("since", lines::format_duration(since))));
+        if !is_log_query {
+            params.push(("step", self.step.clone()));
         }
-        Ok(("query_range", form))
+        Ok(("query_range", params))
     }
 }
 
 /// Parses an RFC 3339 timestamp or Unix seconds, like the HTTP API.
-pub(crate) fn time(text: &str) -> Result<jiff::Timestamp> {
+pub(crate) fn parse_time(text: &str) -> Result<jiff::Timestamp> {
     let seconds = text.parse::<f64>().ok().map(|seconds| (seconds * 1000.0).round() as i64);
     match seconds {
         Some(millis) => jiff::Timestamp::from_millisecond(millis).ok(),
         None => text.parse().ok(),
     }
-    .with_context(|| format!("cannot read the time {text:?}: give RFC 3339 or seconds"))
+    .with_context(|| format!("invalid time {text:?}; use RFC 3339 or Unix seconds"))
 }
 
 /// Runs the query and prints the result.
-pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<()> {
-    let server = arguments.client.server(overrides)?;
-    let language = arguments.language.unwrap_or_else(|| Language::of(&arguments.expression));
-    let answer = ask(arguments, &server, language).await?;
+pub(crate) async fn run(arguments: &QueryArguments, overrides: &CliOverrides) -> Result<()> {
+    let server = arguments.client.api_client(overrides)?;
+    let language = arguments.language.unwrap_or_else(|| QueryLanguage::detect(&arguments.expression));
+    let response = send_query(arguments, &server, language).await?;
     if arguments.json {
-        table::print(&format!("{}\n", answer.body.trim_end()))?;
+        table::print(&format!("{}\n", response.body.trim_end()))?;
     }
-    let HttpResponse { url, status, body, .. } = &answer;
-    let read: Value = match serde_json::from_str(body) {
-        Ok(read) => read,
+    let HttpResponse { url, status, body, .. } = &response;
+    let json: Value = match serde_json::from_str(body) {
+        Ok(json) => json,
         // The Loki and Tempo APIs return errors as plain text.
-        Err(_) if language != Language::Promql && !status.is_success() => bail!("{}", body.trim_end()),
-        Err(_) => bail!("{url} answered {status} with something that is not JSON"),
+        Err(_) if language != QueryLanguage::Promql && !status.is_success() => bail!("{}", body.trim_end()),
+        Err(_) => bail!("{url} responded with {status} and a body that is not JSON"),
     };
     // Tempo responses have no `status` and `data` envelope.
-    let is_bare = language == Language::Traceql && !arguments.explain;
-    if !is_bare && read["status"] != "success" {
-        bail!("{}", read["error"].as_str().unwrap_or(status.as_str()));
+    let has_no_envelope = language == QueryLanguage::Traceql && !arguments.explain;
+    if !has_no_envelope && json["status"] != "success" {
+        bail!("{}", json["error"].as_str().unwrap_or(status.as_str()));
     }
     if !arguments.json {
-        let text = if is_bare { traces::render(&read)? } else { shown(arguments, &read, body)? };
+        let text =
+            if has_no_envelope { traces::render(&json)? } else { render_response(arguments, &json, body)? };
         table::print(&text)?;
     }
-    if guessed_wrong(arguments, language, &read) {
+    if may_be_log_query(arguments, language, &json) {
         tracing::warn!("no metric matches; for logs, add --language logql");
     }
     for kind in ["warnings", "infos"] {
-        for note in read[kind].as_array().into_iter().flatten() {
-            tracing::warn!("{}", note.as_str().unwrap_or_default());
+        for annotation in json[kind].as_array().into_iter().flatten() {
+            tracing::warn!("{}", annotation.as_str().unwrap_or_default());
         }
     }
-    answer.whole(arguments.allow_partial)
+    response.ensure_complete(arguments.allow_partial)
 }
 
 /// Returns whether the user may have meant LogQL: the query was detected as PromQL, returned nothing, and is
 /// also valid LogQL.
-fn guessed_wrong(arguments: &Arguments, language: Language, read: &Value) -> bool {
-    let is_guess = arguments.language.is_none() && language == Language::Promql && !arguments.explain;
-    let is_empty = read["data"]["result"].as_array().is_some_and(Vec::is_empty);
+fn may_be_log_query(arguments: &QueryArguments, language: QueryLanguage, json: &Value) -> bool {
+    let is_guess = arguments.language.is_none() && language == QueryLanguage::Promql && !arguments.explain;
+    let is_empty = json["data"]["result"].as_array().is_some_and(Vec::is_empty);
     is_guess && is_empty && tricord_logql::parse(&arguments.expression).is_ok()
 }
 
-async fn ask(arguments: &Arguments, server: &Server, language: Language) -> Result<HttpResponse> {
-    let (endpoint, form) = match language {
-        Language::Promql => arguments.promql(jiff::Timestamp::now())?,
-        Language::Logql => arguments.logql()?,
-        Language::Traceql => arguments.traceql(jiff::Timestamp::now())?,
+async fn send_query(
+    arguments: &QueryArguments,
+    server: &ApiClient,
+    language: QueryLanguage,
+) -> Result<HttpResponse> {
+    let (endpoint, params) = match language {
+        QueryLanguage::Promql => arguments.promql_request(jiff::Timestamp::now())?,
+        QueryLanguage::Logql => arguments.logql_request()?,
+        QueryLanguage::Traceql => arguments.traceql_request(jiff::Timestamp::now())?,
     };
-    let form: Vec<(&str, &str)> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let params: Vec<(&str, &str)> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
     match language {
-        Language::Promql => server.prometheus(endpoint, &form).await,
+        QueryLanguage::Promql => server.post_prometheus(endpoint, &params).await,
         // For `--json`, request Loki's default response format.
-        Language::Logql if arguments.json => server.loki(endpoint, &form, &[]).await,
-        Language::Logql => server.loki(endpoint, &form, &lines::HEADERS).await,
-        Language::Traceql => server.tempo(endpoint, &form).await,
+        QueryLanguage::Logql if arguments.json => server.post_loki(endpoint, &params, &[]).await,
+        QueryLanguage::Logql => server.post_loki(endpoint, &params, &lines::REQUEST_HEADERS).await,
+        QueryLanguage::Traceql => server.get_tempo(endpoint, &params).await,
     }
 }
 
 /// Renders a response in human-readable form.
-fn shown(arguments: &Arguments, read: &Value, body: &str) -> Result<String> {
+fn render_response(arguments: &QueryArguments, json: &Value, body: &str) -> Result<String> {
     if arguments.explain {
-        return Ok(read["data"]["text"].as_str().unwrap_or_default().to_owned());
+        return Ok(json["data"]["text"].as_str().unwrap_or_default().to_owned());
     }
-    if read["data"]["resultType"] != "streams" {
-        return metrics::render(&read["data"]);
+    if json["data"]["resultType"] != "streams" {
+        return metrics::render(&json["data"]);
     }
-    let lines = lines::read(body, false)?;
+    let lines = lines::parse_response(body, false)?;
     Ok(match lines.is_empty() {
-        true => "nothing\n".to_owned(),
-        false => lines.iter().map(lines::Line::text).collect(),
+        true => "no results\n".to_owned(),
+        false => lines.iter().map(lines::LogLine::to_text).collect(),
     })
 }
 
@@ -265,22 +275,22 @@ mod tests {
 
     use super::*;
 
-    fn asked(line: &str) -> Result<(&'static str, String)> {
-        let command = Arguments::augment_args(clap::Command::new("query").no_binary_name(true));
+    fn build_request(line: &str) -> Result<(&'static str, String)> {
+        let command = QueryArguments::augment_args(clap::Command::new("query").no_binary_name(true));
         let matches = command.try_get_matches_from(line.split('~'))?;
-        let arguments = Arguments::from_arg_matches(&matches)?;
-        let (endpoint, form) = match Language::of(&arguments.expression) {
-            Language::Promql => arguments.promql("2026-05-01T12:00:00Z".parse()?)?,
-            Language::Logql => arguments.logql()?,
-            Language::Traceql => arguments.traceql("2026-05-01T12:00:00Z".parse()?)?,
+        let arguments = QueryArguments::from_arg_matches(&matches)?;
+        let (endpoint, params) = match QueryLanguage::detect(&arguments.expression) {
+            QueryLanguage::Promql => arguments.promql_request("2026-05-01T12:00:00Z".parse()?)?,
+            QueryLanguage::Logql => arguments.logql_request()?,
+            QueryLanguage::Traceql => arguments.traceql_request("2026-05-01T12:00:00Z".parse()?)?,
         };
-        let form = form.iter().skip(1).map(|(name, value)| format!("{name}={value}"));
-        Ok((endpoint, form.collect::<Vec<_>>().join(" ")))
+        let params = params.iter().skip(1).map(|(name, value)| format!("{name}={value}"));
+        Ok((endpoint, params.collect::<Vec<_>>().join(" ")))
     }
 
     #[test]
-    fn times_are_those_of_each_language() {
-        for (line, endpoint, form) in [
+    fn maps_time_flags_to_parameters_per_language() {
+        for (line, endpoint, params) in [
             ("up", "query", ""),
             ("up~--time~7", "query", "time=7"),
             ("up~--start~1~--end~2~--step~5s", "query_range", "start=1 end=2 step=5s"),
@@ -304,10 +314,10 @@ mod tests {
             ("{} | rate()~--start~1~--end~9", "metrics/query_range", "start=1 end=9 step=1m"),
             ("{} | rate()~--explain", "explain", "analyze=true"),
         ] {
-            assert_eq!(asked(line).unwrap(), (endpoint, form.to_owned()), "{line}");
+            assert_eq!(build_request(line).unwrap(), (endpoint, params.to_owned()), "{line}");
         }
-        for wrong in ["up~--end~2", "up~--since~1h~--end~x"] {
-            assert!(asked(wrong).is_err(), "{wrong}");
+        for invalid in ["up~--end~2", "up~--since~1h~--end~x"] {
+            assert!(build_request(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -14,24 +14,24 @@ use crate::config::CliOverrides;
 
 /// Checks and tests recording and alerting rules, and backfills recording rules
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RulesArguments {
     #[command(subcommand)]
-    command: Command,
+    command: RulesCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
-    Check(check::Arguments),
-    Test(test::Arguments),
-    Backfill(Box<backfill::Arguments>),
+enum RulesCommand {
+    Check(check::CheckRulesArguments),
+    Test(test::TestRulesArguments),
+    Backfill(Box<backfill::BackfillArguments>),
 }
 
 /// Runs a `rules` subcommand.
-pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<ExitCode> {
+pub(crate) async fn run(arguments: &RulesArguments, overrides: &CliOverrides) -> Result<ExitCode> {
     match &arguments.command {
-        Command::Check(arguments) => check::run(arguments),
-        Command::Test(arguments) => test::run(arguments),
-        Command::Backfill(arguments) => {
+        RulesCommand::Check(arguments) => check::run(arguments),
+        RulesCommand::Test(arguments) => test::run(arguments),
+        RulesCommand::Backfill(arguments) => {
             init_command_logging()?;
             backfill::run(arguments, overrides, os::shutdown_on_signals()?).await
         }

@@ -3,16 +3,16 @@
 use std::io::Write;
 
 use anyhow::{Context, Result};
-pub(crate) use tricord_view::bytes;
-use tricord_view::noun;
+pub(crate) use tricord_view::format_bytes;
+use tricord_view::pluralize;
 
 /// Writes text to stdout. A closed pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {
-    write(text).map(|_| ())
+    try_print(text).map(|_| ())
 }
 
 /// Writes text to stdout. Returns false if the reader has closed the pipe.
-pub(crate) fn write(text: &str) -> Result<bool> {
+pub(crate) fn try_print(text: &str) -> Result<bool> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
@@ -22,15 +22,15 @@ pub(crate) fn write(text: &str) -> Result<bool> {
 }
 
 /// Formats a count with its noun: `1 shard`, `2 replicas`, `3 processes`.
-pub(crate) fn many(count: u64, thing: &str) -> String {
-    format!("{count} {}", noun(count == 1, thing))
+pub(crate) fn format_count(count: u64, singular: &str) -> String {
+    format!("{count} {}", pluralize(count == 1, singular))
 }
 
 /// Renders a table with a header row and aligned columns.
-pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let heads = heads.iter().map(|head| (*head).to_owned()).collect::<Vec<_>>();
-    let lines = std::iter::once(&heads).chain(rows);
-    let mut widths = vec![0; heads.len()];
+pub(crate) fn render(headers: &[&str], rows: &[Vec<String>]) -> String {
+    let headers = headers.iter().map(|head| (*head).to_owned()).collect::<Vec<_>>();
+    let lines = std::iter::once(&headers).chain(rows);
+    let mut widths = vec![0; headers.len()];
     for line in lines.clone() {
         for (width, cell) in widths.iter_mut().zip(line) {
             *width = (*width).max(cell.chars().count());

@@ -12,15 +12,15 @@ use crate::config::Settings;
 
 /// Shows tenant usage, and manages limits and tokens
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct TenantArguments {
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: TenantCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    List(list::Arguments),
-    Limits(limits::Arguments),
+pub(crate) enum TenantCommand {
+    List(list::ListTenantsArguments),
+    Limits(limits::LimitsArguments),
     Import(overrides::ImportArguments),
     Export(overrides::ExportArguments),
     Tokens(tokens::ListArguments),
@@ -29,15 +29,15 @@ pub(crate) enum Command {
 }
 
 /// Runs a `tenant` subcommand.
-pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
+pub(crate) async fn run(command: TenantCommand, settings: &Settings) -> Result<()> {
     let cluster = connect(settings).await?;
     match command {
-        Command::List(arguments) => list::run(&cluster, &arguments).await,
-        Command::Limits(arguments) => limits::run(&cluster, &arguments).await,
-        Command::Import(arguments) => overrides::import(&cluster, &arguments).await,
-        Command::Export(arguments) => overrides::export(&cluster, &arguments).await,
-        Command::Tokens(arguments) => tokens::list(&cluster, &arguments).await,
-        Command::Token(arguments) => tokens::make(&cluster, &arguments).await,
-        Command::Revoke(arguments) => tokens::revoke(&cluster, &arguments).await,
+        TenantCommand::List(arguments) => list::run(&cluster, &arguments).await,
+        TenantCommand::Limits(arguments) => limits::run(&cluster, &arguments).await,
+        TenantCommand::Import(arguments) => overrides::import(&cluster, &arguments).await,
+        TenantCommand::Export(arguments) => overrides::export(&cluster, &arguments).await,
+        TenantCommand::Tokens(arguments) => tokens::list(&cluster, &arguments).await,
+        TenantCommand::Token(arguments) => tokens::create(&cluster, &arguments).await,
+        TenantCommand::Revoke(arguments) => tokens::revoke(&cluster, &arguments).await,
     }
 }

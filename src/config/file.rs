@@ -6,33 +6,33 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-const MAX_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The size limit for recording and alerting rule files and their test files.
 const MAX_RULE_FILE_BYTES: u64 = 16 << 20;
 
 /// The unparsed content of a configuration file and of the files that it references. A reload compares it to
 /// detect changes.
-pub trait Content: Clone + PartialEq + Send + 'static {
+pub trait FileContent: Clone + PartialEq + Send + 'static {
     /// The parsed form.
-    type Rules: Send + 'static;
+    type ParsedConfig: Send + 'static;
     /// Describes this kind of file in messages.
-    const NAME: &'static str;
+    const DESCRIPTION: &'static str;
 
     /// Reads the content from disk.
     fn read(path: &Path) -> Result<Self>;
 
     /// Parses and validates the content.
-    fn rules(&self) -> Result<Self::Rules>;
+    fn parse(&self) -> Result<Self::ParsedConfig>;
 }
 
 /// A configuration file that has been read and validated, and can be watched for changes.
-pub struct RulesFile<C: Content> {
+pub struct WatchedFile<C: FileContent> {
     pub(crate) path: PathBuf,
     pub(crate) content: C,
-    pub(crate) rules: C::Rules,
+    pub(crate) parsed: C::ParsedConfig,
 }
 
-impl<C: Content> RulesFile<C> {
+impl<C: FileContent> WatchedFile<C> {
     /// Loads the file at `path`. Returns `None` if the path is empty, which means that the setting is unset.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>> {
         if path.as_os_str().is_empty() { Ok(None) } else { Self::load(path).map(Some) }
@@ -40,15 +40,15 @@ impl<C: Content> RulesFile<C> {
 
     /// Reads and validates a file.
     pub fn load(path: &Path) -> Result<Self> {
-        let read = C::read(path).and_then(|content| Ok((content.rules()?, content)));
-        let (rules, content) = read.with_context(|| format!("{} {}", C::NAME, path.display()))?;
-        Ok(Self { path: path.to_owned(), content, rules })
+        let result = C::read(path).and_then(|content| Ok((content.parse()?, content)));
+        let (parsed, content) = result.with_context(|| format!("{} {}", C::DESCRIPTION, path.display()))?;
+        Ok(Self { path: path.to_owned(), content, parsed })
     }
 }
 
 /// Reads a small file, such as a certificate or a key.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
-    read_limited(File::open(path)?, MAX_BYTES)
+    read_limited(File::open(path)?, MAX_FILE_BYTES)
 }
 
 /// Reads a small YAML file in UTF-8 or UTF-16.
@@ -58,20 +58,20 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
 
 /// Reads a recording and alerting rule file or a rule test file.
 pub(crate) fn read_rule_file(path: &Path) -> Result<String> {
-    let read = || read_rule_text(File::open(path)?);
-    read().with_context(|| format!("cannot read {}", path.display()))
+    let read_file = || read_rule_text(File::open(path)?);
+    read_file().with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Like [`read_rule_file`], but from any reader.
-pub(crate) fn read_rule_text(from: impl Read) -> Result<String> {
-    Ok(tricord_yaml::decode(&read_limited(from, MAX_RULE_FILE_BYTES)?)?)
+pub(crate) fn read_rule_text(reader: impl Read) -> Result<String> {
+    Ok(tricord_yaml::decode(&read_limited(reader, MAX_RULE_FILE_BYTES)?)?)
 }
 
-fn read_limited(from: impl Read, max_bytes: u64) -> Result<Vec<u8>> {
+fn read_limited(reader: impl Read, max_bytes: u64) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    from.take(max_bytes + 1).read_to_end(&mut bytes)?;
+    reader.take(max_bytes + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max_bytes {
-        bail!("it has more than {max_bytes} bytes");
+        bail!("file exceeds the size limit of {max_bytes} bytes");
     }
     Ok(bytes)
 }

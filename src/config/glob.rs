@@ -8,24 +8,24 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-const SIGNS: [char; 3] = ['*', '?', '['];
+const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// Returns the paths that match `pattern`, sorted. A pattern without wildcards matches itself if the path
 /// exists.
-pub(crate) fn find(pattern: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = vec![PathBuf::new()];
-    for part in pattern.components() {
-        let name = part.as_os_str().to_string_lossy();
-        if !matches!(part, Component::Normal(_)) || !name.contains(SIGNS) {
-            found.iter_mut().for_each(|path| path.push(part));
+pub(crate) fn expand(pattern: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = vec![PathBuf::new()];
+    for component in pattern.components() {
+        let name = component.as_os_str().to_string_lossy();
+        if !matches!(component, Component::Normal(_)) || !name.contains(WILDCARDS) {
+            paths.iter_mut().for_each(|path| path.push(component));
             continue;
         }
-        let regex = tricord_model::compile_anchored(&as_regex(&name)).context("wrong pattern")?;
+        let regex = tricord_model::compile_anchored(&to_regex(&name)).context("invalid glob pattern")?;
         let mut next = Vec::new();
-        for dir in found {
-            let looked_at = if dir.as_os_str().is_empty() { Path::new(".") } else { &dir };
+        for dir in paths {
+            let search_dir = if dir.as_os_str().is_empty() { Path::new(".") } else { &dir };
             // As in shells, an unreadable directory has no matches.
-            let Ok(entries) = std::fs::read_dir(looked_at) else { continue };
+            let Ok(entries) = std::fs::read_dir(search_dir) else { continue };
             for entry in entries.flatten() {
                 let name = entry.file_name();
                 if name.to_str().is_some_and(|name| regex.is_match(name)) {
@@ -34,13 +34,13 @@ pub(crate) fn find(pattern: &Path) -> Result<Vec<PathBuf>> {
             }
         }
         next.sort();
-        found = next;
+        paths = next;
     }
-    found.retain(|path| path.exists());
-    Ok(found)
+    paths.retain(|path| path.exists());
+    Ok(paths)
 }
 
-fn as_regex(name: &str) -> String {
+fn to_regex(name: &str) -> String {
     let mut regex = String::new();
     let mut is_in_class = false;
     for c in name.chars() {
@@ -66,22 +66,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signs_stand_for_parts_of_names() {
+    fn wildcards_match_within_path_components() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("sub")).unwrap();
         for name in ["a1.yaml", "a2.yaml", "b.yml", "sub/c.yaml"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        let find = |pattern: &str| -> Vec<String> {
-            let found = find(&dir.path().join(pattern)).unwrap();
-            found.iter().map(|path| path.strip_prefix(dir.path()).unwrap().display().to_string()).collect()
+        let matches = |pattern: &str| -> Vec<String> {
+            let paths = expand(&dir.path().join(pattern)).unwrap();
+            paths.iter().map(|path| path.strip_prefix(dir.path()).unwrap().display().to_string()).collect()
         };
-        assert_eq!(find("*.yaml"), ["a1.yaml", "a2.yaml"]);
-        assert_eq!(find("a[2-3].yaml"), ["a2.yaml"]);
-        assert_eq!(find("*/?.yaml"), ["sub/c.yaml"]);
-        assert_eq!(find("a[^1].yaml"), ["a2.yaml"]);
-        assert_eq!(find("**.yml"), ["b.yml"]);
-        assert_eq!(find("b.yml"), ["b.yml"]);
-        assert_eq!(find("b_yml"), Vec::<String>::new());
+        assert_eq!(matches("*.yaml"), ["a1.yaml", "a2.yaml"]);
+        assert_eq!(matches("a[2-3].yaml"), ["a2.yaml"]);
+        assert_eq!(matches("*/?.yaml"), ["sub/c.yaml"]);
+        assert_eq!(matches("a[^1].yaml"), ["a2.yaml"]);
+        assert_eq!(matches("**.yml"), ["b.yml"]);
+        assert_eq!(matches("b.yml"), ["b.yml"]);
+        assert_eq!(matches("b_yml"), Vec::<String>::new());
     }
 }

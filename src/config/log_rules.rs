@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use tricord_ingester::{KeySource, LogRules};
 
-use crate::config::file::{self, RulesFile};
+use crate::config::file::{self, WatchedFile};
 
 /// The text of the log rules file, and the hash key that it references.
 #[derive(Clone, PartialEq)]
@@ -15,11 +15,11 @@ pub struct LogRulesContent {
 }
 
 /// The `--log-rules` file.
-pub type LogRulesFile = RulesFile<LogRulesContent>;
+pub type LogRulesFile = WatchedFile<LogRulesContent>;
 
-impl file::Content for LogRulesContent {
-    type Rules = LogRules;
-    const NAME: &'static str = "log rules";
+impl file::FileContent for LogRulesContent {
+    type ParsedConfig = LogRules;
+    const DESCRIPTION: &'static str = "log rules";
 
     fn read(path: &Path) -> Result<Self> {
         let text = file::read_text(path)?;
@@ -33,13 +33,13 @@ impl file::Content for LogRulesContent {
             }
             Some(KeySource::Variable(name)) => match std::env::var_os(&name) {
                 Some(key) => Some(key.into_encoded_bytes()),
-                None => bail!("hash_key: there is no variable {name:?}"),
+                None => bail!("hash_key: environment variable {name:?} is not set"),
             },
         };
         Ok(Self { text, key })
     }
 
-    fn rules(&self) -> Result<LogRules> {
+    fn parse(&self) -> Result<LogRules> {
         Ok(LogRules::new(&self.text, self.key.as_deref())?)
     }
 }

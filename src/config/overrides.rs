@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
-use crate::config::settings::{self, Settings, Sources};
+use crate::config::settings::{self, Settings, SettingsSources};
 
 /// The settings file and the settings flags of a command line, from before or after the command.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct CliOverrides {
     /// The settings file.
     file: Option<PathBuf>,
     /// Whether the file was set with `--config` instead of `TRICORD_CONFIG`.
-    pub(crate) names_file: bool,
+    pub(crate) has_config_flag: bool,
     /// Flags by setting path.
     flags: BTreeMap<String, String>,
 }
@@ -26,26 +26,26 @@ impl CliOverrides {
     ///
     /// # Errors
     /// If a flag before the subcommand is not accepted by that subcommand.
-    pub(crate) fn read(command: &Command, matches: &ArgMatches) -> Result<Self, String> {
-        let before = Self::at(command, matches);
-        let (mut called, mut command, mut matches) = ("tricord".to_owned(), command, matches);
+    pub(crate) fn from_matches(command: &Command, matches: &ArgMatches) -> Result<Self, String> {
+        let root_overrides = Self::from_single_command(command, matches);
+        let (mut command_path, mut command, mut matches) = ("tricord".to_owned(), command, matches);
         while let Some((name, inner)) = matches.subcommand() {
-            let Some(found) = command.find_subcommand(name) else { break };
-            (called, command, matches) = (format!("{called} {name}"), found, inner);
+            let Some(subcommand) = command.find_subcommand(name) else { break };
+            (command_path, command, matches) = (format!("{command_path} {name}"), subcommand, inner);
         }
-        let mut overrides = Self::at(command, matches);
-        if before.names_file {
-            if !takes(command, "config") {
-                return Err(format!("`{called}` takes no --config"));
+        let mut overrides = Self::from_single_command(command, matches);
+        if root_overrides.has_config_flag {
+            if !accepts_argument(command, "config") {
+                return Err(format!("`{command_path}` does not accept --config"));
             }
-            if !overrides.names_file {
-                (overrides.file, overrides.names_file) = (before.file, true);
+            if !overrides.has_config_flag {
+                (overrides.file, overrides.has_config_flag) = (root_overrides.file, true);
             }
         }
-        for (path, value) in before.flags {
+        for (path, value) in root_overrides.flags {
             // Commands without settings may have flags of the same names that mean something else.
-            if !takes(command, "config") || !takes(command, &path) {
-                return Err(format!("`{called}` takes no --{}", settings::flag(&path)));
+            if !accepts_argument(command, "config") || !accepts_argument(command, &path) {
+                return Err(format!("`{command_path}` does not accept --{}", settings::flag_name(&path)));
             }
             overrides.flags.entry(path).or_insert(value);
         }
@@ -54,15 +54,15 @@ impl CliOverrides {
 
     /// Loads the settings from the file, the environment and these flags.
     pub(crate) fn load_settings(&self) -> Result<Settings> {
-        settings::load(&Sources {
+        settings::load(&SettingsSources {
             file: self.file.as_deref(),
             environment: &|name| std::env::var(name).ok(),
             flags: self.flags.clone(),
         })
     }
 
-    fn at(command: &Command, matches: &ArgMatches) -> Self {
-        if !takes(command, "config") {
+    fn from_single_command(command: &Command, matches: &ArgMatches) -> Self {
+        if !accepts_argument(command, "config") {
             return Self::default();
         }
         let mut flags = BTreeMap::new();
@@ -75,12 +75,12 @@ impl CliOverrides {
         }
         Self {
             file: matches.get_one::<PathBuf>("config").cloned(),
-            names_file: matches.value_source("config") == Some(ValueSource::CommandLine),
+            has_config_flag: matches.value_source("config") == Some(ValueSource::CommandLine),
             flags,
         }
     }
 }
 
-fn takes(command: &Command, id: &str) -> bool {
+fn accepts_argument(command: &Command, id: &str) -> bool {
     command.get_arguments().any(|argument| argument.get_id() == id)
 }

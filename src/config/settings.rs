@@ -17,14 +17,14 @@ use std::str::FromStr;
 use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, read_scalar};
+use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, deserialize_scalar};
 use tricord_runtime::redact_url;
 use tricord_telemetry::LogFormat;
 
-pub(crate) use self::deprecated::{older_names, with_unit};
-pub(crate) use self::from_types::{Setting, all, flag};
+pub(crate) use self::deprecated::{deprecated_names, with_unit};
+pub(crate) use self::from_types::{SettingSpec, all, flag_name};
 pub(crate) use self::load::unknown_variables;
-pub use self::load::{Sources, load};
+pub use self::load::{SettingsSources, load};
 pub(crate) use self::reference_doc::reference_doc;
 
 /// The settings of a process, as printed by `tricord config`. The schema extension `x-value` sets the value
@@ -252,6 +252,6 @@ impl Serialize for MemoryLimit {
 
 impl<'de> Deserialize<'de> for MemoryLimit {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        read_scalar(deserializer)
+        deserialize_scalar(deserializer)
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use tricord_auth::{Access, WebConfig, WebRules};
+use tricord_auth::{AccessPolicy, WebConfig, WebRules};
 
-use crate::config::file::{self, RulesFile};
+use crate::config::file::{self, WatchedFile};
 
 /// The text of a web configuration and the certificates and keys that it references. A reload must compare
 /// those too, because they change more often than the text.
@@ -17,76 +17,77 @@ pub struct WebConfigContent {
 }
 
 /// The `--web-config` file.
-pub type WebConfigFile = RulesFile<WebConfigContent>;
+pub type WebConfigFile = WatchedFile<WebConfigContent>;
 
-impl file::Content for WebConfigContent {
-    type Rules = WebRules;
-    const NAME: &'static str = "web configuration";
+impl file::FileContent for WebConfigContent {
+    type ParsedConfig = WebRules;
+    const DESCRIPTION: &'static str = "web configuration";
 
     fn read(path: &Path) -> Result<Self> {
         let text = file::read_text(path)?;
         let mut files = BTreeMap::new();
-        for named in WebConfig::read(&text)?.files() {
-            let place = path.parent().unwrap_or(Path::new("")).join(named);
-            let content = file::read(&place).with_context(|| format!("cannot read {}", place.display()))?;
-            files.insert(named.to_owned(), content);
+        for referenced in WebConfig::parse(&text)?.files() {
+            let resolved = path.parent().unwrap_or(Path::new("")).join(referenced);
+            let content =
+                file::read(&resolved).with_context(|| format!("cannot read {}", resolved.display()))?;
+            files.insert(referenced.to_owned(), content);
         }
         Ok(Self { text, files })
     }
 
-    fn rules(&self) -> Result<WebRules> {
-        Ok(WebConfig::read(&self.text)?.rules(&self.files)?)
+    fn parse(&self) -> Result<WebRules> {
+        Ok(WebConfig::parse(&self.text)?.build_rules(&self.files)?)
     }
 }
 
 /// The content of `--rpc-tls`, which references the certificate that authenticates this process to its peers.
 #[derive(Clone, PartialEq)]
-pub(crate) struct PeersContent(WebConfigContent);
+pub(crate) struct RpcTlsContent(WebConfigContent);
 
 /// The `--rpc-tls` file.
-pub(crate) type PeersFile = RulesFile<PeersContent>;
+pub(crate) type RpcTlsFile = WatchedFile<RpcTlsContent>;
 
-impl file::Content for PeersContent {
-    type Rules = WebRules;
-    const NAME: &'static str = "certificate for other processes";
+impl file::FileContent for RpcTlsContent {
+    type ParsedConfig = WebRules;
+    const DESCRIPTION: &'static str = "RPC TLS configuration";
 
     fn read(path: &Path) -> Result<Self> {
         WebConfigContent::read(path).map(Self)
     }
 
-    fn rules(&self) -> Result<WebRules> {
-        Ok(self.0.rules()?.for_peers()?)
+    fn parse(&self) -> Result<WebRules> {
+        Ok(self.0.parse()?.validate_for_peers()?)
     }
 }
 
 /// Loads the `--rpc-tls` file and uses its certificate for outgoing RPCs.
-pub(crate) fn open_peers(path: &Path) -> Result<Option<PeersFile>> {
-    let file = PeersFile::open(path)?;
-    file.iter().filter_map(|file| file.rules.peer()).for_each(tricord_metadata_client::call_with);
+pub(crate) fn load_rpc_tls(path: &Path) -> Result<Option<RpcTlsFile>> {
+    let file = RpcTlsFile::open(path)?;
+    file.iter().filter_map(|file| file.parsed.peer_tls()).for_each(tricord_metadata_client::set_peer_tls);
     Ok(file)
 }
 
 /// The text of `--access`, which grants tenants and permissions to users and tokens.
 #[derive(Clone, PartialEq)]
-pub struct AccessText(String);
+pub struct AccessContent(String);
 
 /// The `--access` file.
-pub type AccessFile = RulesFile<AccessText>;
+pub type AccessFile = WatchedFile<AccessContent>;
 
-impl file::Content for AccessText {
-    type Rules = Access;
-    const NAME: &'static str = "tenants and rights of users";
+impl file::FileContent for AccessContent {
+    type ParsedConfig = AccessPolicy;
+    const DESCRIPTION: &'static str = "access configuration";
 
     fn read(path: &Path) -> Result<Self> {
         Ok(Self(file::read_text(path)?))
     }
 
-    fn rules(&self) -> Result<Access> {
-        Ok(Access::read(&self.0)?)
+    fn parse(&self) -> Result<AccessPolicy> {
+        Ok(AccessPolicy::parse(&self.0)?)
     }
 }
 
 /// Returns whether the web configuration at `path` enables TLS. Returns false if the file cannot be loaded.
 pub(crate) fn has_tls(path: &Path) -> bool {
-    WebConfigFile::open(path).is_ok_and(|file| file.is_some_and(|file| file.rules.has_tls()))
+    WebConfigFile::open(path).is_ok_and(|file| file.is_some_and(|file| file.parsed.has_tls()))
 }

@@ -1,37 +1,37 @@
 //! Applies the TLS, authentication and authorization files to the ports of a process.
 
-use crate::config::web_config::{AccessFile, PeersFile, WebConfigFile};
-use crate::server::process::Process;
+use crate::config::web_config::{AccessFile, RpcTlsFile, WebConfigFile};
+use crate::server::process::ProcessContext;
 
 /// Applies and watches `--web-config`, which protects the client ports.
-pub(crate) fn follow_web_config(file: WebConfigFile, process: &mut Process) {
-    let end = process.metrics.gauge(
+pub(crate) fn watch_web_config(file: WebConfigFile, process: &mut ProcessContext) {
+    let expiry = process.metrics.gauge(
         "tricord_web_certificate_end_timestamp_seconds",
-        "When the certificate of the ports of users ends; 0 where they have none",
+        "Expiry time of the TLS certificate of the client-facing ports, or 0 without TLS",
     );
-    let web = process.web.clone();
-    file.follow(process, "tricord_web_config_last_reload_successful", move |rules| {
-        end.set(rules.certificate_end_s().unwrap_or(0));
-        web.set(rules);
+    let web = process.client_auth.clone();
+    file.watch(process, "tricord_web_config_last_reload_successful", move |rules| {
+        expiry.set(rules.certificate_expiry_s().unwrap_or(0));
+        web.set_rules(rules);
     });
 }
 
 /// Applies and watches `--rpc-tls`, which protects the RPC port and outgoing RPCs.
-pub(crate) fn follow_peers(file: PeersFile, process: &mut Process) {
-    let end = process.metrics.gauge(
+pub(crate) fn watch_rpc_tls(file: RpcTlsFile, process: &mut ProcessContext) {
+    let expiry = process.metrics.gauge(
         "tricord_rpc_tls_certificate_end_timestamp_seconds",
-        "When the certificate ends by which other processes know this one",
+        "Expiry time of the TLS certificate for internal RPC",
     );
-    let peers = process.peers.clone();
-    file.follow(process, "tricord_rpc_tls_last_reload_successful", move |rules| {
-        rules.peer().into_iter().for_each(tricord_metadata_client::call_with);
-        end.set(rules.certificate_end_s().unwrap_or(0));
-        peers.set(rules);
+    let peers = process.peer_auth.clone();
+    file.watch(process, "tricord_rpc_tls_last_reload_successful", move |rules| {
+        rules.peer_tls().into_iter().for_each(tricord_metadata_client::set_peer_tls);
+        expiry.set(rules.certificate_expiry_s().unwrap_or(0));
+        peers.set_rules(rules);
     });
 }
 
 /// Applies and watches `--access`, which grants tenants and permissions.
-pub(crate) fn follow_access(file: AccessFile, process: &mut Process) {
-    let web = process.web.clone();
-    file.follow(process, "tricord_access_last_reload_successful", move |access| web.set_access(access));
+pub(crate) fn watch_access(file: AccessFile, process: &mut ProcessContext) {
+    let web = process.client_auth.clone();
+    file.watch(process, "tricord_access_last_reload_successful", move |access| web.set_access(access));
 }

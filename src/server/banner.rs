@@ -17,42 +17,44 @@ pub(super) fn print(
     if scheme == "https" {
         curl.push_str(" --cacert CA");
         query.push_str(" --ca-file CA");
-        notes.push_str("\n  CA     the file of the authority behind the certificate; left out where this machine knows it");
+        notes.push_str(
+            "\n  CA     the CA certificate file; omit the flag if this machine already trusts the CA",
+        );
     }
     if has_passwords {
         curl.push_str(" --user NAME");
-        notes.push_str("\n  NAME   who has a password in --web-config; curl asks for it");
+        notes.push_str("\n  NAME   a user from --web-config; curl prompts for the password");
     }
     let login = if has_passwords { "NAME:PASSWORD@" } else { "" };
-    let own = if settings.own_telemetry {
+    let self_monitoring = if settings.own_telemetry {
         format!(
-            "\n  Tricord watches itself under tenant tricord:\n    {query} --url {scheme}://{login}{http} --tenant tricord \
-             'rate(tricord_ingester_samples_total[1m])'"
+            "\n  Self-monitoring data is in the tenant tricord:\n    {query} --url \
+             {scheme}://{login}{http} --tenant tricord 'rate(tricord_ingester_samples_total[1m])'"
         )
     } else {
         String::new()
     };
     let text = format!(
         "
-  tricord {version} is ready; data is in {data}, kept for {retention}
+  tricord {version} is ready; data is in {data}, retention is {retention}
 
-  Send   {curl} --data-binary 'hello{{from=\"me\"}} 42' {scheme}://{http}/api/v1/import/prometheus
+  Write  {curl} --data-binary 'hello{{from=\"me\"}} 42' {scheme}://{http}/api/v1/import/prometheus
          Prometheus remote_write url: {scheme}://{http}/api/v1/write
          OpenTelemetry: gRPC {otlp_grpc}, HTTP {scheme}://{otlp_http}
-  Ask    {curl} '{scheme}://{http}/api/v1/query?query=hello'
-  Show   Grafana data source Prometheus: {scheme}://{http}
+  Query  {curl} '{scheme}://{http}/api/v1/query?query=hello'
+  Graph  Grafana data source Prometheus: {scheme}://{http}
                              Loki:       {scheme}://{http}
                              Tempo:      {scheme}://{http}/tempo
                              Jaeger:     {scheme}://{http}/jaeger
-  Look   {scheme}://{http}/ui/cluster{notes}
-{own}
-  Ctrl-C stops it; nothing acknowledged is lost. More: tricord --help
+  Status {scheme}://{http}/ui/cluster{notes}
+{self_monitoring}
+  Press Ctrl-C to stop; no acknowledged write is lost. For more options, see tricord --help
 
 ",
         version = env!("CARGO_PKG_VERSION"),
         data = settings.data_dir.display(),
         retention = match settings.retention.is_zero() {
-            true => "ever".to_owned(),
+            true => "unlimited".to_owned(),
             false => settings.retention.to_string(),
         },
     );

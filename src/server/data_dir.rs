@@ -10,7 +10,7 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 /// The name of the lock file, which contains the PID of its holder.
-pub(crate) const LOCK: &str = "LOCK";
+pub(crate) const LOCK_FILE: &str = "LOCK";
 /// The subdirectories in which the roles store data.
 const SUBDIRECTORIES: [&str; 3] = ["store", "querier", "metadata"];
 /// The mode of a new data directory.
@@ -20,31 +20,31 @@ const OTHERS_MODE: u32 = 0o007;
 
 /// Guard that excludes other processes from a data directory until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Lock {
+pub(crate) struct DataDirLock {
     _file: File,
 }
 
 /// Creates the directory and locks it. The lock is released when the process exits, even after a crash.
 ///
 /// Also makes the stored data inaccessible to other users, which changes the umask of the process.
-pub(crate) fn lock(dir: &Path) -> Result<Lock> {
-    let shown = dir.display();
-    create(dir).with_context(|| explain(dir, "cannot make"))?;
+pub(crate) fn lock(dir: &Path) -> Result<DataDirLock> {
+    let display_path = dir.display();
+    create(dir).with_context(|| error_with_hint(dir, "cannot create"))?;
     deny_others(dir);
-    let path = dir.join(LOCK);
+    let path = dir.join(LOCK_FILE);
     let opened = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
     let mut file = opened.map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             anyhow::anyhow!(
-                "data directory {shown} cannot be written ({error}); choose another one with --data-dir"
+                "data directory {display_path} is not writable ({error}); choose another one with --data-dir"
             )
         }
         ErrorKind::StorageFull => {
             anyhow::anyhow!(
-                "the disk of data directory {shown} is full; free space or choose another --data-dir"
+                "the disk of data directory {display_path} is full; free space or choose another --data-dir"
             )
         }
-        _ => anyhow::anyhow!("data directory {shown}: {error}"),
+        _ => anyhow::anyhow!("data directory {display_path}: {error}"),
     })?;
     match file.try_lock() {
         Ok(()) => {}
@@ -52,20 +52,21 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock> {
             let mut holder = String::new();
             let _ = file.read_to_string(&mut holder);
             let holder = holder.trim();
-            let by =
+            let owner =
                 if holder.is_empty() { "another process".to_owned() } else { format!("process {holder}") };
             bail!(
-                "data directory {shown} is in use by {by}; stop that one or choose another directory with --data-dir"
+                "data directory {display_path} is in use by {owner}; stop that process or choose \
+                 another directory with --data-dir"
             );
         }
         Err(TryLockError::Error(error)) => {
-            return Err(error).with_context(|| format!("cannot lock data directory {shown}"));
+            return Err(error).with_context(|| format!("cannot lock data directory {display_path}"));
         }
     }
     // The PID is only informational, so a failure to write it is ignored.
     let _ =
         file.set_len(0).and_then(|()| file.rewind()).and_then(|()| write!(file, "{}", std::process::id()));
-    Ok(Lock { _file: file })
+    Ok(DataDirLock { _file: file })
 }
 
 /// Creates the directory if it is missing. Missing parents get the default mode.
@@ -96,8 +97,8 @@ fn deny_others(dir: &Path) {
 }
 
 /// Returns the PID of the process that holds the lock on `dir`, if any.
-pub(crate) fn holder(dir: &Path) -> Option<i32> {
-    let mut file = File::open(dir.join(LOCK)).ok()?;
+pub(crate) fn lock_holder(dir: &Path) -> Option<i32> {
+    let mut file = File::open(dir.join(LOCK_FILE)).ok()?;
     if !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         return None;
     }
@@ -106,8 +107,8 @@ pub(crate) fn holder(dir: &Path) -> Option<i32> {
     holder.trim().parse().ok()
 }
 
-fn explain(dir: &Path, what: &str) -> String {
-    format!("{what} data directory {}; choose another one with --data-dir", dir.display())
+fn error_with_hint(dir: &Path, action: &str) -> String {
+    format!("{action} data directory {}; choose another one with --data-dir", dir.display())
 }
 
 #[cfg(test)]
@@ -119,12 +120,12 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_and_new_files_are_private() {
+    fn new_directory_and_files_are_private() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("nested/data");
         let _lock = lock(&dir).unwrap();
         assert_eq!(mode(&dir) & 0o777, DIR_MODE);
-        assert_eq!(mode(&dir.join(LOCK)) & OTHERS_MODE, 0);
+        assert_eq!(mode(&dir.join(LOCK_FILE)) & OTHERS_MODE, 0);
     }
 
     #[test]

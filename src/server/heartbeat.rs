@@ -5,41 +5,49 @@ use std::sync::Arc;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use tricord_auth::LastUse;
+use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
-use tricord_metadata_client::{Cluster, CredentialUse, NodeAddress, Report};
+use tricord_metadata_client::{ClusterHandle, CredentialUse, HeartbeatReport, NodeAddress};
 
-use crate::server::process::Process;
+use crate::server::process::ProcessContext;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct UsedLabel {
+struct CredentialLabels {
     name: String,
     secret: String,
 }
 
 /// Sends a heartbeat to the metadata group every few seconds until shutdown.
-pub(crate) fn start(process: &mut Process, cluster: Cluster, address: NodeAddress, ingester: Arc<Ingester>) {
-    let last_used: Family<UsedLabel, Gauge> = process.metrics.family(
+pub(crate) fn start(
+    process: &mut ProcessContext,
+    cluster: ClusterHandle,
+    address: NodeAddress,
+    ingester: Arc<Ingester>,
+) {
+    let last_used: Family<CredentialLabels, Gauge> = process.metrics.family(
         "tricord_credential_last_used_timestamp_seconds",
-        "When a user or a token last came in, by name and the first digits of the token's hash",
+        "Time of the last authentication with a credential, by user or token name and the prefix of the \
+         token's hash",
     );
-    let (web, front) = (process.web.clone(), process.front.clone());
-    let report = move || {
-        let used = web.used();
-        for LastUse { name, secret, last_s } in &used {
-            let label = UsedLabel { name: name.clone(), secret: secret.clone() };
-            last_used.get_or_create(&label).set(*last_s);
-        }
-        let credential =
-            |LastUse { name, secret, last_s }| CredentialUse { name, secret, last_used_s: last_s };
-        Report {
-            tenants: ingester.tenants(),
-            credentials: used.into_iter().map(credential).collect(),
-            ..Report::default()
-        }
-    };
-    process.on_front(async move {
-        cluster.visit(address, report, front.cancelled()).await;
+    let (web, shutdown) = (process.client_auth.clone(), process.frontend_shutdown.clone());
+    let report =
+        move || {
+            let used = web.last_uses();
+            for CredentialLastUse { name, secret_id: secret, last_used_s: last_s } in &used {
+                let label = CredentialLabels { name: name.clone(), secret: secret.clone() };
+                last_used.get_or_create(&label).set(*last_s);
+            }
+            let credential = |CredentialLastUse { name, secret_id: secret, last_used_s: last_s }| {
+                CredentialUse { name, secret, last_used_s: last_s }
+            };
+            HeartbeatReport {
+                tenants: ingester.tenant_usage(),
+                credentials: used.into_iter().map(credential).collect(),
+                ..HeartbeatReport::default()
+            }
+        };
+    process.spawn_frontend(async move {
+        cluster.run_stateless_heartbeat(address, report, shutdown.cancelled()).await;
         Ok(())
     });
 }

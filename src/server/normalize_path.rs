@@ -5,9 +5,9 @@ use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 
 /// The write endpoints under `/api/v1`, which have no equivalent under `/prometheus`.
-const WRITING: [&str; 3] = ["write", "import", "otlp"];
+const WRITE_ENDPOINTS: [&str; 3] = ["write", "import", "otlp"];
 /// The prefix and suffix of each path that embeds a name, which may contain slashes.
-const NAMED: [(&str, &str); 5] = [
+const NAME_PATH_PATTERNS: [(&str, &str); 5] = [
     ("/api/v1/label/", "/values"),
     ("/prometheus/api/v1/label/", "/values"),
     ("/tempo/api/search/tag/", "/values"),
@@ -16,7 +16,7 @@ const NAMED: [(&str, &str); 5] = [
 ];
 
 /// Replaces the path of `uri` with its normalized form.
-pub(crate) fn tidy(uri: &mut Uri) {
+pub(crate) fn normalize_uri(uri: &mut Uri) {
     let Some(path) = normalize_path(uri.path()) else { return };
     let with_query = match uri.query() {
         Some(query) => format!("{path}?{query}"),
@@ -24,13 +24,13 @@ pub(crate) fn tidy(uri: &mut Uri) {
     };
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = PathAndQuery::try_from(with_query).ok();
-    if let Ok(tidied) = Uri::from_parts(parts) {
-        *uri = tidied;
+    if let Ok(normalized) = Uri::from_parts(parts) {
+        *uri = normalized;
     }
 }
 
 /// Fast path for the most common requests: returns true for a `/api/v1/` path that needs no normalization.
-fn is_usual(path: &str) -> bool {
+fn is_common_normalized_path(path: &str) -> bool {
     let Some(rest) = path.strip_prefix("/api/v1/") else { return false };
     let name = rest.strip_prefix("label/").and_then(|rest| rest.strip_suffix("/values")).unwrap_or(rest);
     !name.is_empty() && !name.contains('/')
@@ -39,17 +39,18 @@ fn is_usual(path: &str) -> bool {
 /// Returns the normalized path, or `None` if `path` is already normalized.
 fn normalize_path(path: &str) -> Option<String> {
     // Keep the trailing slash of the status page, because its links are relative.
-    if is_usual(path) || matches!(path, "/" | "/ui/") {
+    if is_common_normalized_path(path) || matches!(path, "/" | "/ui/") {
         return None;
     }
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let before = usize::from(parts.first() == Some(&"prometheus"));
-    if parts[before..].starts_with(&["api", "v1"]) {
+    let api_start = usize::from(parts.first() == Some(&"prometheus"));
+    if parts[api_start..].starts_with(&["api", "v1"]) {
         // The base URL included `/api/v1` or a full endpoint, and the client appended its own API path.
-        if let Some(again) = parts[before + 2..].windows(2).rposition(|pair| pair == ["api", "v1"]) {
-            parts.drain(before..before + 2 + again);
+        if let Some(repeat_offset) = parts[api_start + 2..].windows(2).rposition(|pair| pair == ["api", "v1"])
+        {
+            parts.drain(api_start..api_start + 2 + repeat_offset);
         }
-        if before == 1 && parts.get(3).is_some_and(|name| WRITING.contains(name)) {
+        if api_start == 1 && parts.get(3).is_some_and(|name| WRITE_ENDPOINTS.contains(name)) {
             parts.remove(0);
         }
     }
@@ -62,10 +63,10 @@ fn normalize_path(path: &str) -> Option<String> {
         parts.remove(0);
     }
     let mut normalized = format!("/{}", parts.join("/"));
-    for (before, behind) in NAMED {
-        let name = normalized.strip_prefix(before).and_then(|rest| rest.strip_suffix(behind));
+    for (prefix, suffix) in NAME_PATH_PATTERNS {
+        let name = normalized.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
         if let Some(name) = name.filter(|name| name.contains('/')) {
-            normalized = format!("{before}{}{behind}", name.replace('/', "%2F"));
+            normalized = format!("{prefix}{}{suffix}", name.replace('/', "%2F"));
         }
     }
     (normalized != path).then_some(normalized)
@@ -76,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_meant_is_asked_for() {
-        for (given, expected) in [
+    fn normalizes_malformed_paths() {
+        for (input, expected) in [
             ("/api/v1/query?query=a//b/", "/api/v1/query?query=a//b/"),
             ("//api/v1/query?query=up", "/api/v1/query?query=up"),
             ("/api/v1/write/", "/api/v1/write"),
@@ -105,9 +106,9 @@ mod tests {
             ("/", "/"),
             ("//", "/"),
         ] {
-            let mut uri: Uri = given.parse().unwrap();
-            tidy(&mut uri);
-            assert_eq!(uri.to_string(), expected, "{given}");
+            let mut uri: Uri = input.parse().unwrap();
+            normalize_uri(&mut uri);
+            assert_eq!(uri.to_string(), expected, "{input}");
         }
     }
 }

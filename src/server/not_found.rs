@@ -3,24 +3,26 @@
 use axum::extract::{OriginalUri, Request};
 use axum::response::Response;
 
-use crate::server::role::Role;
+use crate::server::role::ProcessRole;
 
-const QUERIES: [&str; 4] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/"];
+const QUERY_PATH_PREFIXES: [&str; 4] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/"];
 
 /// Returns the response for an unknown path.
-pub(crate) async fn not_found(role: Role, request: Request) -> Response {
+pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
     let path = request.uri().path();
-    let asks = |start: &&str| path.starts_with(start.trim_end_matches('/'));
-    let is_write = tricord_ingester::is_for_writes(path) && !["/tempo/", "/jaeger/"].iter().any(asks);
+    let has_prefix = |prefix: &&str| path.starts_with(prefix.trim_end_matches('/'));
+    let is_write = tricord_ingester::is_write_path(path) && !["/tempo/", "/jaeger/"].iter().any(has_prefix);
     if tricord_http_server::is_grpc(request.headers()) || is_write && role.has_ingester() {
         return tricord_ingester::not_found(request).await;
     }
-    let why = match role {
-        _ if is_write => "takes no data: send it to an ingester",
-        Role::Ingester | Role::Querier | Role::Metadata if QUERIES.iter().any(asks) => {
-            "answers no queries: ask a query proxy"
+    let hint = match role {
+        _ if is_write => "does not accept writes; send them to an ingester",
+        ProcessRole::Ingester | ProcessRole::Querier | ProcessRole::Metadata
+            if QUERY_PATH_PREFIXES.iter().any(has_prefix) =>
+        {
+            "does not serve queries; send them to a query proxy"
         }
         _ => return tricord_proxy::not_found(OriginalUri(request.uri().clone())).await,
     };
-    tricord_proxy::missing(format!("there is no {path} here: this process ({}) {why}", role.as_str()))
+    tricord_proxy::not_found_response(format!("{path} not found: this process ({}) {hint}", role.as_str()))
 }

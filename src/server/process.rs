@@ -12,42 +12,42 @@ use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tricord_auth::Authenticator;
-use tricord_http_server::Health;
+use tricord_http_server::HealthChecks;
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
 use tricord_telemetry::TelemetryBuffers;
 
 use crate::config::Settings;
-use crate::server::role::Role;
+use crate::server::role::ProcessRole;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
 /// Capacity of the self-monitoring buffers for spans and for log lines. At the default interval, this allows
 /// about 270 of each per second.
-const OWN_ITEMS: usize = 4_096;
+const TELEMETRY_BUFFER_CAPACITY: usize = 4_096;
 
 /// The shared state and background tasks of a process.
 ///
 /// Shutdown has three stages: the frontend tasks stop, the close steps run, and then the backend tasks stop.
-pub(crate) struct Process {
+pub(crate) struct ProcessContext {
     pub(crate) settings: Settings,
     pub(crate) metrics: Metrics,
-    pub(crate) health: Health,
+    pub(crate) health: HealthChecks,
     pub(crate) memory: MemoryBudget,
     pub(crate) scheduler: FairScheduler,
     /// Authenticates requests on the client-facing ports.
-    pub(crate) web: Authenticator,
+    pub(crate) client_auth: Authenticator,
     /// Authenticates other processes of the cluster on the RPC port.
-    pub(crate) peers: Authenticator,
+    pub(crate) peer_auth: Authenticator,
     /// Self-monitoring spans and log lines that have not been written yet.
-    pub(crate) collected: TelemetryBuffers,
+    pub(crate) telemetry_buffers: TelemetryBuffers,
     /// Stops the tasks that generate work: client listeners, rule evaluation and self-monitoring.
-    pub(crate) front: Shutdown,
+    pub(crate) frontend_shutdown: Shutdown,
     /// Stops storage and the RPC server, after the frontend has stopped.
-    pub(crate) back: Shutdown,
+    pub(crate) backend_shutdown: Shutdown,
     /// Named steps, such as flushing the data node, that run in order between the frontend and backend
     /// shutdowns.
-    closing: VecDeque<(String, CloseFuture)>,
-    front_tasks: JoinSet<Result<()>>,
-    back_tasks: JoinSet<Result<()>>,
+    close_steps: VecDeque<(String, CloseFuture)>,
+    frontend_tasks: JoinSet<Result<()>>,
+    backend_tasks: JoinSet<Result<()>>,
     /// All routes of the HTTP port. Set after the roles have started.
     routes: Arc<OnceLock<Router>>,
 }
@@ -55,30 +55,31 @@ pub(crate) struct Process {
 type CloseFuture = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// Returns the 503 response that the HTTP port serves until the roles have started.
-async fn starting() -> Response {
+async fn starting_response() -> Response {
     let body =
         r#"{"status":"error","errorType":"unavailable","error":"tricord is starting: see /health/ready"}"#;
     let headers = [("content-type", "application/json"), ("retry-after", "1")];
     (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
 }
 
-impl Process {
+impl ProcessContext {
     /// Creates the shared state without starting any role.
     pub(crate) fn new(settings: Settings) -> Self {
         let metrics = Metrics::new();
-        tricord_runtime::observe_process(&metrics);
+        tricord_runtime::register_process_metrics(&metrics);
         Self {
-            memory: MemoryBudget::observed(settings.memory_limit.bytes(), &metrics),
-            collected: TelemetryBuffers::new(OWN_ITEMS, &metrics),
-            web: Authenticator::with_path_normalizer(normalize_path::tidy).counted(&metrics),
-            peers: Authenticator::for_peers(rpc_authorization::is_authorized),
+            memory: MemoryBudget::with_metrics(settings.memory_limit.bytes(), &metrics),
+            telemetry_buffers: TelemetryBuffers::new(TELEMETRY_BUFFER_CAPACITY, &metrics),
+            client_auth: Authenticator::with_path_normalizer(normalize_path::normalize_uri)
+                .with_metrics(&metrics),
+            peer_auth: Authenticator::for_peers(rpc_authorization::is_authorized),
             scheduler: FairScheduler::new(),
-            health: Health::new(),
-            front: Shutdown::new(),
-            back: Shutdown::new(),
-            closing: VecDeque::new(),
-            front_tasks: JoinSet::new(),
-            back_tasks: JoinSet::new(),
+            health: HealthChecks::new(),
+            frontend_shutdown: Shutdown::new(),
+            backend_shutdown: Shutdown::new(),
+            close_steps: VecDeque::new(),
+            frontend_tasks: JoinSet::new(),
+            backend_tasks: JoinSet::new(),
             routes: Arc::default(),
             settings,
             metrics,
@@ -88,22 +89,23 @@ impl Process {
     /// Serves health and metrics immediately, and the roles' routes after [`Self::set_routes`] is called.
     pub(crate) fn serve_http(&mut self, listener: TcpListener) {
         // Register the check before serving, because a process without checks reports that it is ready.
-        let opened = self.routes.clone();
-        self.health.check("started", move || match opened.get() {
+        let role_routes = self.routes.clone();
+        self.health.add_check("started", move || match role_routes.get() {
             Some(_) => Ok(()),
             None => Err("the roles are starting".to_owned()),
         });
-        let (opened, first) = (self.routes.clone(), self.health.router(&self.metrics).fallback(starting));
-        let routes = move || opened.get().unwrap_or(&first).clone();
-        let (shutdown, web) = (self.front.clone(), self.web.clone());
-        self.on_front(async move {
-            Ok(tricord_http_server::serve_changing(listener, routes, shutdown, web).await?)
+        let (role_routes, startup_routes) =
+            (self.routes.clone(), self.health.router(&self.metrics).fallback(starting_response));
+        let routes = move || role_routes.get().unwrap_or(&startup_routes).clone();
+        let (shutdown, web) = (self.frontend_shutdown.clone(), self.client_auth.clone());
+        self.spawn_frontend(async move {
+            Ok(tricord_http_server::serve_with_dynamic_routes(listener, routes, shutdown, web).await?)
         });
     }
 
     /// Sets the routes of the process's roles. Only the first call has an effect.
-    pub(crate) fn open(&self, role: Role, router: Router) {
-        let router = tricord_http_server::traced(router, &self.metrics);
+    pub(crate) fn set_routes(&self, role: ProcessRole, router: Router) {
+        let router = tricord_http_server::instrument_router(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));
         let router = router.fallback(move |request| not_found::not_found(role, request));
         // `with_state` applies the layers to the handlers once instead of for each request.
@@ -111,38 +113,38 @@ impl Process {
     }
 
     /// Spawns a task that must exit when `frontend_shutdown` is triggered.
-    pub(crate) fn on_front(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
-        self.front_tasks.spawn(work);
+    pub(crate) fn spawn_frontend(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
+        self.frontend_tasks.spawn(work);
     }
 
     /// Spawns a task that must exit when `backend_shutdown` is triggered.
-    pub(crate) fn on_back(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
-        self.back_tasks.spawn(work);
+    pub(crate) fn spawn_backend(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
+        self.backend_tasks.spawn(work);
     }
 
     /// Adds a step that runs between the frontend and backend shutdowns. Steps run in reverse order of
     /// registration.
     pub(crate) fn on_close(&mut self, name: &str, work: impl Future<Output = Result<()>> + Send + 'static) {
-        self.closing.push_front((name.to_owned(), Box::pin(work)));
+        self.close_steps.push_front((name.to_owned(), Box::pin(work)));
     }
 
     /// Runs until `shutdown` is triggered or a task fails, then shuts down in stages.
     pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<()> {
         let result = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
-            Some(failed) = first_failure(&mut self.front_tasks) => Err(failed),
-            Some(failed) = first_failure(&mut self.back_tasks) => Err(failed),
+            Some(failed) = first_failure(&mut self.frontend_tasks) => Err(failed),
+            Some(failed) = first_failure(&mut self.backend_tasks) => Err(failed),
         };
-        tracing::info!("stopping: requests in flight are finished, data in memory is written out");
-        self.front.trigger();
-        drain(&mut self.front_tasks, "front").await;
-        for (name, step) in self.closing {
+        tracing::info!("shutting down: finishing in-flight requests and flushing data");
+        self.frontend_shutdown.trigger();
+        drain(&mut self.frontend_tasks, "frontend").await;
+        for (name, step) in self.close_steps {
             if let Err(error) = step.await {
-                tracing::error!(step = name, error = format!("{error:#}"), "a step of stopping failed");
+                tracing::error!(step = name, error = format!("{error:#}"), "shutdown step failed");
             }
         }
-        self.back.trigger();
-        drain(&mut self.back_tasks, "back").await;
+        self.backend_shutdown.trigger();
+        drain(&mut self.backend_tasks, "backend").await;
         tracing::info!("stopped");
         result
     }
@@ -160,17 +162,17 @@ async fn first_failure(tasks: &mut JoinSet<Result<()>>) -> Option<anyhow::Error>
     }
 }
 
-async fn drain(tasks: &mut JoinSet<Result<()>>, part: &str) {
+async fn drain(tasks: &mut JoinSet<Result<()>>, stage: &str) {
     /// Longer than the time after which the servers close their connections.
-    const LIMIT: Duration = Duration::from_secs(60);
-    let all = async {
-        while let Some(ended) = tasks.join_next().await {
-            if let Err(error) = ended.map_err(anyhow::Error::from).and_then(|ended| ended) {
-                tracing::error!(error = format!("{error:#}"), "ended badly");
+    const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+    let join_all = async {
+        while let Some(result) = tasks.join_next().await {
+            if let Err(error) = result.map_err(anyhow::Error::from).and_then(|result| result) {
+                tracing::error!(error = format!("{error:#}"), "task failed during shutdown");
             }
         }
     };
-    if tokio::time::timeout(LIMIT, all).await.is_err() {
-        tracing::warn!(part, "did not end in time");
+    if tokio::time::timeout(DRAIN_TIMEOUT, join_all).await.is_err() {
+        tracing::warn!(stage, "timed out waiting for tasks to stop");
     }
 }

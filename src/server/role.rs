@@ -2,7 +2,7 @@
 
 /// One role of a cluster, or all roles in a single process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum ProcessRole {
     All,
     Ingester,
     Querier,
@@ -10,7 +10,7 @@ pub(crate) enum Role {
     Metadata,
 }
 
-impl Role {
+impl ProcessRole {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::All => "all",
@@ -21,7 +21,7 @@ impl Role {
         }
     }
 
-    pub(crate) fn stores(self) -> bool {
+    pub(crate) fn is_stateful(self) -> bool {
         matches!(self, Self::All | Self::Querier | Self::Metadata)
     }
 

@@ -2,7 +2,7 @@
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const CALLERS: [(&str, &[&str]); 25] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -33,8 +33,8 @@ const CALLERS: [(&str, &[&str]); 25] = [
 
 /// Returns whether a peer with `roles` may call `method`.
 pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
-    let callers = CALLERS.iter().find(|(known, _)| *known == method);
-    callers.is_none_or(|(_, callers)| roles.iter().any(|role| callers.contains(&role.as_str())))
+    let allowed = ALLOWED_ROLES.iter().find(|(name, _)| *name == method);
+    allowed.is_none_or(|(_, allowed)| roles.iter().any(|role| allowed.contains(&role.as_str())))
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_role_does_its_own() {
+    fn restricts_methods_by_role() {
         let is_authorized = |role: &str, method: &str| is_authorized(&[role.to_owned()], method);
         let (write, snapshot) =
             ("/tricord.datanode.v1.DataNode/Write", "/tricord.datanode.v1.DataNode/InstallSnapshot");
@@ -61,18 +61,18 @@ mod tests {
     }
 
     #[test]
-    fn all_methods_are_those_of_the_services() {
+    fn table_matches_proto_services() {
         let services = concat!(
             include_str!("../../shared/wire/proto/metadata.proto"),
             include_str!("../../shared/wire/proto/datanode.proto")
         );
-        for (method, _) in CALLERS {
+        for (method, _) in ALLOWED_ROLES {
             let name = method.rsplit('/').next().unwrap();
             assert!(services.contains(&format!("rpc {name}(")), "{method}");
         }
         let methods = services.matches("  rpc ").count();
         // Three methods are open to all roles: watching the shard map, announcing a process, and reading the
         // status.
-        assert_eq!(methods, CALLERS.len() + 3);
+        assert_eq!(methods, ALLOWED_ROLES.len() + 3);
     }
 }

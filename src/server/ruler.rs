@@ -10,70 +10,74 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use axum::Router;
-use tricord_alertmanager::{Options, Sender};
-use tricord_metadata_client::{Cluster, NodeAddress};
+use tricord_alertmanager::{AlertSender, QueueOptions};
+use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::{Proxy, RuleRoutes};
-use tricord_ruler::{ClusterGroupStore, ConfigurationOf, Deps, Groups, Ruler};
+use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps};
 
 use crate::config::Settings;
-use crate::server::process::Process;
-use crate::server::self_monitoring::own_ingester;
+use crate::server::process::ProcessContext;
+use crate::server::self_monitoring::internal_ingester;
 
 use alerting::AlertingSources;
-use backend::{Answers, Results};
+use backend::{IngesterResultWriter, ProxyQueryBackend};
 use files::RuleFiles;
 
 /// How long queued alerts are still sent during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The ruler's configuration files, read and validated.
-pub(crate) struct Opened {
+pub(crate) struct RulerFiles {
     files: Option<RuleFiles>,
     alerting: AlertingSources,
 }
 
 /// Reads the rule files and the alerting configuration.
-pub(crate) fn open(settings: &Settings) -> Result<Opened> {
-    Ok(Opened { files: files::open(&settings.rule_files)?, alerting: AlertingSources::open(settings)? })
+pub(crate) fn load_files(settings: &Settings) -> Result<RulerFiles> {
+    Ok(RulerFiles { files: files::open(&settings.rule_files)?, alerting: AlertingSources::open(settings)? })
 }
 
 /// Starts the ruler and returns the proxy's routes combined with the ruler's.
 pub(crate) fn start(
-    opened: Opened,
-    process: &mut Process,
-    cluster: &Cluster,
+    ruler_files: RulerFiles,
+    process: &mut ProcessContext,
+    cluster: &ClusterHandle,
     address: &NodeAddress,
     proxy: Proxy,
 ) -> Result<Router> {
-    let Opened { files, alerting } = opened;
-    let scheme = if process.web.has_tls() { "https" } else { "http" };
+    let RulerFiles { files, alerting } = ruler_files;
+    let scheme = if process.client_auth.has_tls() { "https" } else { "http" };
     let groups = Arc::new(ClusterGroupStore::new(cluster.clone(), address.http.clone(), scheme));
-    let sender = Sender::new(Options { drain: DRAIN_TIMEOUT, ..Options::default() }, &process.metrics);
-    let deps = Deps {
+    let sender = AlertSender::new(
+        QueueOptions { drain_timeout: DRAIN_TIMEOUT, ..QueueOptions::default() },
+        &process.metrics,
+    );
+    let deps = RulerDeps {
         groups: groups.clone(),
-        queries: Arc::new(Answers(proxy.clone())),
-        store: Arc::new(Results(own_ingester(process, cluster.clone()))),
+        queries: Arc::new(ProxyQueryBackend(proxy.clone())),
+        store: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),
         metrics: process.metrics.clone(),
     };
-    let ruler = Ruler::new(&process.settings.rules, deps).map_err(|why| anyhow!(why)).context("rules")?;
+    let ruler =
+        Ruler::new(&process.settings.rules, deps).map_err(|message| anyhow!(message)).context("rules")?;
     if let Some(files) = files {
-        files::follow(files, process, groups.clone());
+        files::watch(files, process, groups.clone());
     }
     let external_url = match process.settings.external_url.as_str() {
         "" => format!("{scheme}://{}", address.http),
-        given => given.to_owned(),
+        configured => configured.to_owned(),
     };
     let has_alertmanagers = alerting.is_configured();
-    alerting.follow(process, ruler.clone(), sender, external_url);
-    let routes = proxy.router_with(RuleRoutes {
+    alerting.watch(process, ruler.clone(), sender, external_url);
+    let routes = proxy.router_with_rules(RuleRoutes {
         state: ruler.state_routes(),
-        loki: ruler.configuration_routes(ConfigurationOf::Loki),
-        can_change: groups.is_writable(),
+        loki: ruler.configuration_routes(ApiFlavor::Loki),
+        is_editable: groups.is_writable(),
     });
     let routes = ruler.add_root_routes(routes);
-    let shutdown = process.front.clone();
-    process.on_front(async move {
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
         ruler.run_in_cluster(&groups, has_alertmanagers, &shutdown).await;
         Ok(())
     });

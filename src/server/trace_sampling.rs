@@ -14,16 +14,16 @@ use tricord_model::Tenant;
 use tricord_querier::TraceRules;
 
 use crate::config::TraceRulesFile;
-use crate::server::process::Process;
+use crate::server::process::ProcessContext;
 
 /// Receives the trace rules after each reload.
 type TraceRulesReceiver = watch::Receiver<Arc<TraceRules>>;
 
 /// Watches the file until shutdown and publishes its rules to the returned receiver.
-pub(crate) fn follow(file: TraceRulesFile, process: &mut Process) -> TraceRulesReceiver {
-    let (current, receiver) = watch::channel(Arc::new(TraceRules::default()));
-    let put_in_force = move |rules| drop(current.send_replace(Arc::new(rules)));
-    file.follow(process, "tricord_trace_rules_last_reload_successful", put_in_force);
+pub(crate) fn watch_rules(file: TraceRulesFile, process: &mut ProcessContext) -> TraceRulesReceiver {
+    let (sender, receiver) = watch::channel(Arc::new(TraceRules::default()));
+    let publish = move |rules| drop(sender.send_replace(Arc::new(rules)));
+    file.watch(process, "tricord_trace_rules_last_reload_successful", publish);
     receiver
 }
 
@@ -36,23 +36,23 @@ struct SamplingParams {
 /// Returns the route `GET /sampling?service=NAME`, which serves head sampling rates in the format of a Jaeger
 /// agent.
 pub(crate) fn routes(rules: Option<TraceRulesReceiver>) -> Router {
-    let answer = |Query(SamplingParams { service }): Query<SamplingParams>, headers: HeaderMap| async move {
-        let wrong = |why: String| (StatusCode::BAD_REQUEST, Json(json!({ "error": why })));
+    let handler = |Query(SamplingParams { service }): Query<SamplingParams>, headers: HeaderMap| async move {
+        let bad_request = |message: String| (StatusCode::BAD_REQUEST, Json(json!({ "error": message })));
         if service.is_empty() {
-            return wrong("say for which service: /sampling?service=NAME".to_owned());
+            return bad_request("missing service parameter; use /sampling?service=NAME".to_owned());
         }
         let name = headers.get(Tenant::HEADER).map_or(Ok(Tenant::DEFAULT), |name| name.to_str());
         let tenant = match name.map_err(|error| error.to_string()).map(Tenant::new) {
             Ok(Ok(tenant)) => tenant,
-            Ok(Err(error)) => return wrong(error.to_string()),
-            Err(error) => return wrong(error),
+            Ok(Err(error)) => return bad_request(error.to_string()),
+            Err(error) => return bad_request(error),
         };
-        let share = rules.map_or(1.0, |rules| rules.borrow().at_head(&tenant, &service));
-        (StatusCode::OK, Json(strategy(share)))
+        let sampling_rate = rules.map_or(1.0, |rules| rules.borrow().head_sampling_ratio(&tenant, &service));
+        (StatusCode::OK, Json(probabilistic_strategy(sampling_rate)))
     };
-    Router::new().route("/sampling", get(answer))
+    Router::new().route("/sampling", get(handler))
 }
 
-fn strategy(share: f64) -> Value {
-    json!({ "strategyType": "PROBABILISTIC", "probabilisticSampling": { "samplingRate": share } })
+fn probabilistic_strategy(sampling_rate: f64) -> Value {
+    json!({ "strategyType": "PROBABILISTIC", "probabilisticSampling": { "samplingRate": sampling_rate } })
 }

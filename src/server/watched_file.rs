@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::config::{Content, RulesFile};
-use crate::server::process::Process;
+use crate::config::{FileContent, WatchedFile};
+use crate::server::process::ProcessContext;
 
 /// Poll interval for file changes. Contents are compared, not timestamps, because a mounted ConfigMap changes
 /// through a symlink.
@@ -15,39 +15,39 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a changed file is read, because it may still be being written.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-impl<C: Content> RulesFile<C> {
+impl<C: FileContent> WatchedFile<C> {
     /// Calls `apply` with the parsed file now and after each change, until shutdown. The metric named `gauge`
     /// reports whether the last reload succeeded.
-    pub(crate) fn follow(
+    pub(crate) fn watch(
         self,
-        process: &mut Process,
+        process: &mut ProcessContext,
         gauge: &str,
-        mut apply: impl FnMut(C::Rules) + Send + 'static,
+        mut apply: impl FnMut(C::ParsedConfig) + Send + 'static,
     ) {
-        let Self { path, content, rules } = self;
-        let is_good = process
+        let Self { path, content, parsed } = self;
+        let reload_successful = process
             .metrics
-            .gauge(gauge, &format!("Whether the file with {} is in force as it is now", C::NAME));
-        is_good.set(1);
-        apply(rules);
-        let shutdown = process.front.clone();
-        process.on_front(async move {
+            .gauge(gauge, &format!("Whether the last reload of the {} succeeded", C::DESCRIPTION));
+        reload_successful.set(1);
+        apply(parsed);
+        let shutdown = process.frontend_shutdown.clone();
+        process.spawn_frontend(async move {
             let (mut current, mut last_error) = (content, None);
             while tokio::time::timeout(POLL_INTERVAL, shutdown.cancelled()).await.is_err() {
-                let known = (path.clone(), current.clone());
-                let changed = tricord_runtime::blocking(move || read_if_changed(&known.0, &known.1)).await;
+                let previous = (path.clone(), current.clone());
+                let changed = tricord_runtime::blocking(move || read_if_changed(&previous.0, &previous.1)).await;
                 let error = match changed {
                     Ok(None) => {
                         if last_error.is_some() {
                             tracing::info!(
-                                file = %path.display(), "the file with {} says again what is in force", C::NAME
+                                file = %path.display(), "{} file is valid again and matches the active configuration", C::DESCRIPTION
                             );
                         }
                         None
                     }
-                    Ok(Some((content, rules))) => {
-                        tracing::info!(file = %path.display(), "the file with {} has changed, and is in force", C::NAME);
-                        apply(rules);
+                    Ok(Some((content, parsed))) => {
+                        tracing::info!(file = %path.display(), "reloaded {}", C::DESCRIPTION);
+                        apply(parsed);
                         current = content;
                         None
                     }
@@ -55,10 +55,10 @@ impl<C: Content> RulesFile<C> {
                 };
                 if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
                     tracing::error!(
-                        file = %path.display(), error, "the file with {} is wrong: the former ones stay in force", C::NAME
+                        file = %path.display(), error, "cannot reload {}; keeping the previous configuration", C::DESCRIPTION
                     );
                 }
-                is_good.set(error.is_none().into());
+                reload_successful.set(error.is_none().into());
                 last_error = error;
             }
             Ok(())
@@ -67,7 +67,7 @@ impl<C: Content> RulesFile<C> {
 }
 
 /// Returns the new content and its parsed form, or `None` if the file has not changed.
-fn read_if_changed<C: Content>(path: &Path, current: &C) -> Result<Option<(C, C::Rules)>> {
+fn read_if_changed<C: FileContent>(path: &Path, current: &C) -> Result<Option<(C, C::ParsedConfig)>> {
     if C::read(path).is_ok_and(|content| content == *current) {
         return Ok(None);
     }
@@ -76,6 +76,6 @@ fn read_if_changed<C: Content>(path: &Path, current: &C) -> Result<Option<(C, C:
     if content == *current {
         return Ok(None);
     }
-    let rules = content.rules()?;
-    Ok(Some((content, rules)))
+    let parsed = content.parse()?;
+    Ok(Some((content, parsed)))
 }

@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng};
 use tricord_model::Labels;
 
 /// A log record and the labels of its stream.
-pub(crate) struct Record {
+pub(crate) struct LogRecord {
     pub stream: Labels,
     pub time_ns: i64,
     pub line: String,
@@ -16,7 +16,7 @@ pub(crate) struct Record {
 }
 
 /// Names of the data sets that [`LogGenerator`] can generate.
-pub(crate) const KINDS: [&str; 7] =
+pub(crate) const DATA_SETS: [&str; 7] =
     ["plain", "logfmt", "JSON", "access", "stack traces", "OTLP, 400 pods", "ids"];
 
 const START_NS: i64 = 1_764_000_000_000_000_000;
@@ -93,54 +93,62 @@ const USERS: [&str; 24] = [
 ];
 const LEVELS: [&str; 8] = ["info", "info", "info", "info", "info", "debug", "warn", "error"];
 const METHODS: [&str; 5] = ["GET", "GET", "GET", "POST", "PUT"];
-const STATUS: [u16; 8] = [200, 200, 200, 200, 201, 304, 404, 500];
+const STATUS_CODES: [u16; 8] = [200, 200, 200, 200, 201, 304, 404, 500];
 
 /// The type of a variable in a message template.
 #[derive(Clone, Copy)]
-enum Slot {
+enum VariableKind {
     Counter,
     Duration,
     User,
     Address,
     Id,
-    Small,
+    SmallNumber,
 }
-const SLOTS: [Slot; 6] = [Slot::Counter, Slot::Duration, Slot::User, Slot::Address, Slot::Id, Slot::Small];
+const VARIABLE_KINDS: [VariableKind; 6] = [
+    VariableKind::Counter,
+    VariableKind::Duration,
+    VariableKind::User,
+    VariableKind::Address,
+    VariableKind::Id,
+    VariableKind::SmallNumber,
+];
 
 /// Generates log records deterministically from a seed.
-pub(crate) struct Logs {
+pub(crate) struct LogGenerator {
     rng: StdRng,
-    messages: Vec<Vec<(&'static str, Option<Slot>)>>,
+    templates: Vec<Vec<(&'static str, Option<VariableKind>)>>,
     counter: u64,
     time_ns: i64,
     /// The trace ID that consecutive records share, and the number of records that will still use it.
     trace: (u128, u32),
 }
 
-impl Logs {
+impl LogGenerator {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let messages = (0..200).map(|_| {
+        let templates = (0..200).map(|_| {
             let words = rng.random_range(4..12);
             let mut message = Vec::new();
             for _ in 0..words {
-                let slot = rng.random_bool(0.25).then(|| SLOTS[rng.random_range(0..SLOTS.len())]);
-                message.push((WORDS[rng.random_range(0..WORDS.len())], slot));
+                let variable =
+                    rng.random_bool(0.25).then(|| VARIABLE_KINDS[rng.random_range(0..VARIABLE_KINDS.len())]);
+                message.push((WORDS[rng.random_range(0..WORDS.len())], variable));
             }
             message
         });
-        let messages = messages.collect();
-        Self { rng, messages, counter: 48_210_000, time_ns: START_NS, trace: (0, 0) }
+        let templates = templates.collect();
+        Self { rng, templates, counter: 48_210_000, time_ns: START_NS, trace: (0, 0) }
     }
 
     /// Generates about `bytes` bytes of a data set, sorted by stream and time.
-    pub(crate) fn make(&mut self, kind: &str, bytes: usize) -> Vec<Record> {
+    pub(crate) fn generate(&mut self, data_set: &str, bytes: usize) -> Vec<LogRecord> {
         let (mut records, mut size) = (Vec::new(), 0);
         while size < bytes {
             let count = records.len();
-            self.push(kind, &mut records);
-            let more = records[count..].iter();
-            size += more
+            self.append_records(data_set, &mut records);
+            let new_records = records[count..].iter();
+            size += new_records
                 .map(|record| {
                     record.line.len() + record.metadata.iter().map(|pair| pair.1.len()).sum::<usize>()
                 })
@@ -150,7 +158,7 @@ impl Logs {
         records
     }
 
-    fn push(&mut self, kind: &str, records: &mut Vec<Record>) {
+    fn append_records(&mut self, data_set: &str, records: &mut Vec<LogRecord>) {
         if self.rng.random_range(0..20) > 0 {
             self.time_ns += self.rng.random_range(1_000..8_000_000);
         }
@@ -160,48 +168,49 @@ impl Logs {
         self.trace.1 -= 1;
         let level = pick(&mut self.rng, &LEVELS);
         let mut metadata = Vec::new();
-        let line = match kind {
-            "plain" => format!("{} {} {}", self.clock(), level.to_uppercase(), self.message()),
+        let line = match data_set {
+            "plain" => format!("{} {} {}", self.format_time(), level.to_uppercase(), self.random_message()),
             "logfmt" => {
-                let (clock, message) = (self.clock(), self.message());
-                let (user, took) = (pick(&mut self.rng, &USERS), self.duration());
+                let (timestamp, message) = (self.format_time(), self.random_message());
+                let (user, duration_ms) = (pick(&mut self.rng, &USERS), self.random_duration_ms());
                 format!(
-                    "time={clock} level={level} msg=\"{message}\" user={user} took={took}ms trace_id={:032x}",
+                    "time={timestamp} level={level} msg=\"{message}\" user={user} took={duration_ms}ms trace_id={:032x}",
                     self.trace.0
                 )
             }
             "JSON" => {
-                let (clock, message, took) = (self.clock(), self.message(), self.duration());
+                let (timestamp, message, duration_ms) =
+                    (self.format_time(), self.random_message(), self.random_duration_ms());
                 let (method, user) = (pick(&mut self.rng, &METHODS), pick(&mut self.rng, &USERS));
-                let status = pick(&mut self.rng, &STATUS);
+                let status = pick(&mut self.rng, &STATUS_CODES);
                 format!(
-                    "{{\"ts\":\"{clock}\",\"level\":\"{level}\",\"msg\":\"{message}\",\"method\":\"{method}\",\"status\":{status},\"user\":\"{user}\",\"duration_ms\":{took}.{},\"trace_id\":\"{:032x}\"}}",
+                    "{{\"ts\":\"{timestamp}\",\"level\":\"{level}\",\"msg\":\"{message}\",\"method\":\"{method}\",\"status\":{status},\"user\":\"{user}\",\"duration_ms\":{duration_ms}.{},\"trace_id\":\"{:032x}\"}}",
                     self.rng.random_range(100..1000),
                     self.trace.0
                 )
             }
-            "access" => self.access(),
-            "stack traces" => return self.stack(records),
+            "access" => self.access_log_line(),
+            "stack traces" => return self.append_stack_trace(records),
             "ids" => {
                 let (a, b): (u128, u64) = (self.rng.random(), self.rng.random());
-                format!("stored {} as blk_{b} for {:08x}", uuid(a), self.rng.random::<u32>())
+                format!("stored {} as blk_{b} for {:08x}", format_uuid(a), self.rng.random::<u32>())
             }
             _ => {
-                metadata = self.otlp(level);
-                self.message()
+                metadata = self.otlp_metadata(level);
+                self.random_message()
             }
         };
-        let stream = self.stream(kind);
-        records.push(Record { stream, time_ns: self.time_ns, line, metadata });
+        let stream = self.random_stream(data_set);
+        records.push(LogRecord { stream, time_ns: self.time_ns, line, metadata });
     }
 
-    fn stream(&mut self, kind: &str) -> Labels {
-        let count = if kind.starts_with("OTLP") { 400 } else { 3 };
+    fn random_stream(&mut self, data_set: &str) -> Labels {
+        let count = if data_set.starts_with("OTLP") { 400 } else { 3 };
         let pod = format!("checkout-{:x}", self.rng.random_range(0..count) * 7_919 + 60_000);
         Labels::from_pairs([("service_name", "checkout"), ("cluster", "eu-1"), ("pod", &pod)])
     }
 
-    fn otlp(&mut self, level: &'static str) -> Vec<(&'static str, String)> {
+    fn otlp_metadata(&mut self, level: &'static str) -> Vec<(&'static str, String)> {
         let span: u64 = self.rng.random();
         vec![
             ("detected_level", level.to_owned()),
@@ -214,46 +223,46 @@ impl Logs {
     }
 
     /// Formats the current timestamp as RFC 3339.
-    fn clock(&self) -> String {
+    fn format_time(&self) -> String {
         let ms = self.time_ns / 1_000_000;
         let (s, ms) = (ms / 1000 % 86_400, ms % 1000);
         format!("2025-11-24T{:02}:{:02}:{:02}.{ms:03}Z", s / 3600, s / 60 % 60, s % 60)
     }
 
-    fn duration(&mut self) -> u32 {
+    fn random_duration_ms(&mut self) -> u32 {
         let power = self.rng.random_range(1..12);
         self.rng.random_range(0..1 << power)
     }
 
-    fn message(&mut self) -> String {
+    fn random_message(&mut self) -> String {
         // Zipf distribution: the n-th template occurs about 1/n times as often as the first.
         let rank = (200f64.powf(self.rng.random::<f64>()) - 1.0) as usize;
         let mut text = String::new();
-        for (word, slot) in self.messages[rank.min(199)].clone() {
+        for (word, variable) in self.templates[rank.min(199)].clone() {
             let _ = write!(text, "{}{word}", if text.is_empty() { "" } else { " " });
-            let Some(slot) = slot else { continue };
-            let _ = match slot {
-                Slot::Counter => {
+            let Some(variable) = variable else { continue };
+            let _ = match variable {
+                VariableKind::Counter => {
                     self.counter += u64::from(self.rng.random_range(1..5u8));
                     write!(text, " {}", self.counter)
                 }
-                Slot::Duration => write!(text, " {}ms", self.duration()),
-                Slot::User => write!(text, " {}", pick(&mut self.rng, &USERS)),
-                Slot::Address => write!(
+                VariableKind::Duration => write!(text, " {}ms", self.random_duration_ms()),
+                VariableKind::User => write!(text, " {}", pick(&mut self.rng, &USERS)),
+                VariableKind::Address => write!(
                     text,
                     " 10.4.{}.{}:8080",
                     self.rng.random_range(0..4),
                     self.rng.random_range(0..250)
                 ),
-                Slot::Id => write!(text, " {}", uuid(self.trace.0)),
-                Slot::Small => write!(text, " #{}", self.rng.random_range(0..9)),
+                VariableKind::Id => write!(text, " {}", format_uuid(self.trace.0)),
+                VariableKind::SmallNumber => write!(text, " #{}", self.rng.random_range(0..9)),
             };
         }
         text
     }
 
-    fn access(&mut self) -> String {
-        let (method, status) = (pick(&mut self.rng, &METHODS), pick(&mut self.rng, &STATUS));
+    fn access_log_line(&mut self) -> String {
+        let (method, status) = (pick(&mut self.rng, &METHODS), pick(&mut self.rng, &STATUS_CODES));
         let (host, path) = (self.rng.random_range(0..5_000), self.rng.random_range(0..2_000));
         format!(
             "93.184.{}.{} - - [24/Nov/2025:{}:{:02}:{:02} +0000] \"{method} /shop/items/{path}?page={} HTTP/1.1\" {status} {} \"-\" \"Mozilla/5.0 (X11; Linux x86_64) Firefox/{}.0\"",
@@ -268,10 +277,10 @@ impl Logs {
         )
     }
 
-    fn stack(&mut self, records: &mut Vec<Record>) {
-        let (stream, message) = (self.stream(""), self.message());
+    fn append_stack_trace(&mut self, records: &mut Vec<LogRecord>) {
+        let (stream, message) = (self.random_stream(""), self.random_message());
         let mut lines = vec![
-            format!("{} ERROR {message}", self.clock()),
+            format!("{} ERROR {message}", self.format_time()),
             format!("java.lang.IllegalStateException: {message}"),
         ];
         let depth = self.rng.random_range(8..40);
@@ -284,7 +293,7 @@ impl Logs {
             ));
         }
         for line in lines {
-            records.push(Record {
+            records.push(LogRecord {
                 stream: stream.clone(),
                 time_ns: self.time_ns,
                 line,
@@ -294,11 +303,11 @@ impl Logs {
     }
 }
 
-fn pick<T: Copy>(rng: &mut StdRng, of: &[T]) -> T {
-    of[rng.random_range(0..of.len())]
+fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
 }
 
-fn uuid(id: u128) -> String {
+fn format_uuid(id: u128) -> String {
     let hex = format!("{id:032x}");
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }

@@ -3,106 +3,111 @@
 
 use std::fmt::Write as _;
 
-use super::{Asked, Results, Written};
-use crate::report::{median, number, ratio};
+use super::{ComparisonResults, IngestResult, QueryTiming};
+use crate::report::{format_number, format_ratio, median};
 
 const MIB: f64 = 1_048_576.0;
 
 /// The upper limit that Tricord should meet for a figure.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Must {
-    Nothing,
+pub(crate) enum Goal {
+    Unset,
     /// An absolute limit.
-    Most(f64),
+    AtMost(f64),
     /// A multiple of the figure of VictoriaLogs or VictoriaTraces.
-    First(f64),
+    RatioToVictoria(f64),
     /// A multiple of the lowest figure among the peers.
-    Best(f64),
+    RatioToBestPeer(f64),
 }
 
 /// A row of the ingestion table: its name, the function that computes it, and its target.
-pub(crate) type Figure = (&'static str, fn(&Written) -> f64, Must);
+pub(crate) type IngestFigure = (&'static str, fn(&IngestResult) -> f64, Goal);
 
 /// Figures that are reported for both logs and traces.
-pub(crate) const COMMON: [Figure; 3] = [
-    ("memory at most, MiB", |written| written.highest_memory_bytes as f64 / MIB, Must::Nothing),
-    ("ack p50, ms", |written| written.ack_p50_ms, Must::Nothing),
-    ("ack p99, ms", |written| written.ack_p99_ms, Must::Nothing),
+pub(crate) const COMMON_FIGURES: [IngestFigure; 3] = [
+    ("peak memory, MiB", |result| result.highest_memory_bytes as f64 / MIB, Goal::Unset),
+    ("p50 write latency, ms", |result| result.ack_p50_ms, Goal::Unset),
+    ("p99 write latency, ms", |result| result.ack_p99_ms, Goal::Unset),
 ];
 
 /// The servers and ingestion figures that a part reports.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Table<'a> {
+pub(crate) struct ComparisonTable<'a> {
     /// Tricord and its two peers.
     pub(crate) servers: [&'static str; 3],
-    pub(crate) figures: &'a [Figure],
+    pub(crate) figures: &'a [IngestFigure],
 }
 
 /// Formats a progress line with a query's wall time and CPU time on each server.
-pub(super) fn asked(query: &str, all: &[Asked]) -> String {
-    let of = |asked: &Asked| {
-        let wall = number(median(asked.wall_ms.iter().copied()));
-        format!("{} {wall} ms, processor {} ms", asked.server, number(Some(asked.cpu_ms)))
+pub(super) fn format_query_progress(query: &str, timings: &[QueryTiming]) -> String {
+    let format_timing = |timing: &QueryTiming| {
+        let wall = format_number(median(timing.wall_ms.iter().copied()));
+        format!("{} {wall} ms, CPU {} ms", timing.server, format_number(Some(timing.cpu_ms)))
     };
-    format!("{query}: {}", all.iter().map(of).collect::<Vec<_>>().join("; "))
+    format!("{query}: {}", timings.iter().map(format_timing).collect::<Vec<_>>().join("; "))
 }
 
-impl Table<'_> {
+impl ComparisonTable<'_> {
     /// Formats a progress line for one ingestion round.
-    pub(crate) fn line(&self, written: &Written) -> String {
-        let figures = self.figures.iter().chain(&COMMON);
-        let figures = figures.map(|(name, figure, _)| format!("{name} {:.2}", figure(written)));
+    pub(crate) fn format_round_progress(&self, result: &IngestResult) -> String {
+        let figures = self.figures.iter().chain(&COMMON_FIGURES);
+        let figures = figures.map(|(name, figure, _)| format!("{name} {:.2}", figure(result)));
         let figures = figures.collect::<Vec<_>>().join("; ");
-        let Written { server, load, others_s, .. } = written;
-        format!("{server}, {load}: {figures}; others {others_s:.1} CPU-s")
+        let IngestResult { server, load, others_s, .. } = result;
+        format!("{server}, {load}: {figures}; other processes {others_s:.1} CPU-s")
     }
 
     /// Appends a row with each server's figure, Tricord's ratios to the peers, the target and whether it is
     /// met.
-    fn row(&self, out: &mut String, name: &str, figures: [Option<f64>; 3], must: Must) {
-        let [own, first, second] = figures;
+    fn write_row(&self, out: &mut String, name: &str, figures: [Option<f64>; 3], goal: Goal) {
+        let [tricord, first, second] = figures;
         let best = first.into_iter().chain(second).reduce(f64::min);
-        let (limit, text) = match must {
-            Must::Nothing => (None, String::new()),
-            Must::Most(limit) => (Some(limit), number(Some(limit))),
-            Must::First(times) => {
-                (first.map(|first| first * times), format!("{times} × {}", self.servers[1]))
+        let (limit, text) = match goal {
+            Goal::Unset => (None, String::new()),
+            Goal::AtMost(limit) => (Some(limit), format_number(Some(limit))),
+            Goal::RatioToVictoria(factor) => {
+                (first.map(|first| first * factor), format!("{factor} × {}", self.servers[1]))
             }
-            Must::Best(1.0) => (best, "the better of both".to_owned()),
-            Must::Best(times) => (best.map(|best| best * times), format!("{times} × the better")),
+            Goal::RatioToBestPeer(1.0) => (best, "best peer".to_owned()),
+            Goal::RatioToBestPeer(factor) => {
+                (best.map(|best| best * factor), format!("{factor} × best peer"))
+            }
         };
-        let met = own.zip(limit).map_or("", |(own, limit)| if own <= limit { "yes" } else { "no" });
-        let (to_first, to_second) = (ratio(own, first), ratio(own, second));
-        let [own, first, second] = figures.map(number);
+        let met =
+            tricord.zip(limit).map_or("", |(tricord, limit)| if tricord <= limit { "yes" } else { "no" });
+        let (to_first, to_second) = (format_ratio(tricord, first), format_ratio(tricord, second));
+        let [tricord, first, second] = figures.map(format_number);
         let _ = writeln!(
             out,
-            "| {name} | {own} | {first} | {second} | {to_first} | {to_second} | {text} | {met} |"
+            "| {name} | {tricord} | {first} | {second} | {to_first} | {to_second} | {text} | {met} |"
         );
     }
 
-    fn head(&self, first: &str) -> String {
-        let [own, one, two] = self.servers;
-        let columns = format!("{own} | {one} | {two} | × {one} | × {two} | must be at most | met");
-        format!("| {first} | {columns} |\n|{}\n", "---|".repeat(8))
+    fn format_header(&self, title: &str) -> String {
+        let [tricord, first_peer, second_peer] = self.servers;
+        let columns = format!(
+            "{tricord} | {first_peer} | {second_peer} | × {first_peer} | × {second_peer} | target | met"
+        );
+        format!("| {title} | {columns} |\n|{}\n", "---|".repeat(8))
     }
 
     /// Renders an ingestion table and a query table for each load.
-    pub(crate) fn tables(&self, results: &Results) -> String {
-        let mut loads: Vec<&str> = results.written.iter().map(|written| written.load.as_str()).collect();
+    pub(crate) fn render(&self, results: &ComparisonResults) -> String {
+        let mut loads: Vec<&str> = results.ingest_results.iter().map(|result| result.load.as_str()).collect();
         loads.dedup();
         let mut out = String::new();
         for load in loads {
-            out.push_str(&self.head(load));
-            for (name, figure, must) in self.figures.iter().chain(&COMMON) {
-                let of_rounds = |server: &str| {
-                    let is_it =
-                        |written: &&Written| (written.server, written.load.as_str()) == (server, load);
-                    median(results.written.iter().filter(is_it).map(figure))
+            out.push_str(&self.format_header(load));
+            for (name, figure, goal) in self.figures.iter().chain(&COMMON_FIGURES) {
+                let median_for = |server: &str| {
+                    let is_match =
+                        |result: &&IngestResult| (result.server, result.load.as_str()) == (server, load);
+                    median(results.ingest_results.iter().filter(is_match).map(figure))
                 };
-                self.row(&mut out, name, self.servers.map(of_rounds), *must);
+                self.write_row(&mut out, name, self.servers.map(median_for), *goal);
             }
             out.push('\n');
-            self.questions(&mut out, results, load);
+            self.write_query_table(&mut out, results, load);
             out.push('\n');
         }
         out
@@ -110,16 +115,19 @@ impl Table<'_> {
 
     /// Appends two rows per query: the median wall time and the CPU time. Queries whose results differ are
     /// marked, because their times are not comparable.
-    fn questions(&self, out: &mut String, results: &Results, load: &str) {
-        out.push_str(&self.head("warm, ms"));
-        let of_load = || results.asked.iter().filter(|asked| asked.load == load);
-        for Asked { query, agrees, .. } in of_load().filter(|asked| asked.server == self.servers[0]) {
-            let by = |server| of_load().find(|asked| (asked.server, asked.query) == (server, *query));
-            let mark = if *agrees { "" } else { " (answers differ)" };
-            let wall = self.servers.map(|server| median(by(server)?.wall_ms.iter().copied()));
-            self.row(out, &format!("{query}{mark}"), wall, Must::Best(1.0));
-            let processor = self.servers.map(|server| by(server).map(|asked| asked.cpu_ms));
-            self.row(out, "– processor", processor, Must::Nothing);
+    fn write_query_table(&self, out: &mut String, results: &ComparisonResults, load: &str) {
+        out.push_str(&self.format_header("warm query, ms"));
+        let load_timings = || results.query_timings.iter().filter(|timing| timing.load == load);
+        for QueryTiming { query, agrees, .. } in
+            load_timings().filter(|timing| timing.server == self.servers[0])
+        {
+            let timing_for =
+                |server| load_timings().find(|timing| (timing.server, timing.query) == (server, *query));
+            let mark = if *agrees { "" } else { " (results differ)" };
+            let wall = self.servers.map(|server| median(timing_for(server)?.wall_ms.iter().copied()));
+            self.write_row(out, &format!("{query}{mark}"), wall, Goal::RatioToBestPeer(1.0));
+            let cpu = self.servers.map(|server| timing_for(server).map(|timing| timing.cpu_ms));
+            self.write_row(out, "– CPU time", cpu, Goal::Unset);
         }
     }
 }
@@ -129,13 +137,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_says_whether_it_is_enough() {
-        let (mut out, table) = (String::new(), Table { servers: ["Own", "One", "Two"], figures: &[] });
-        table.row(&mut out, "CPU", [Some(4.0), Some(10.0), None], Must::First(0.5));
-        table.row(&mut out, "bytes", [Some(9.0), Some(12.0), Some(10.0)], Must::Best(0.8));
-        table.row(&mut out, "of each", [Some(46.0), None, None], Must::Most(45.0));
+    fn row_shows_whether_target_is_met() {
+        let (mut out, table) =
+            (String::new(), ComparisonTable { servers: ["Own", "One", "Two"], figures: &[] });
+        table.write_row(&mut out, "CPU", [Some(4.0), Some(10.0), None], Goal::RatioToVictoria(0.5));
+        table.write_row(&mut out, "bytes", [Some(9.0), Some(12.0), Some(10.0)], Goal::RatioToBestPeer(0.8));
+        table.write_row(&mut out, "of each", [Some(46.0), None, None], Goal::AtMost(45.0));
         assert!(out.contains("| 0.40 | – | 0.5 × One | yes |"), "{out}");
-        assert!(out.contains("| 0.75 | 0.90 | 0.8 × the better | no |"), "{out}");
+        assert!(out.contains("| 0.75 | 0.90 | 0.8 × best peer | no |"), "{out}");
         assert!(out.contains("| – | – | 45.0 | no |"), "{out}");
     }
 }

@@ -3,12 +3,12 @@
 
 use std::fmt::Write as _;
 
-use crate::random::Random;
+use crate::random::SeededRng;
 
-const TEMPLATES: usize = 200;
-const FRAMES: usize = 40;
+const TEMPLATES_PER_SERVICE: usize = 200;
+const STACK_TRACE_FRAMES: usize = 40;
 /// On average, one in this many plain-text errors has a stack trace.
-const TRACED_ERRORS: usize = 4;
+const ERRORS_PER_STACK_TRACE: usize = 4;
 
 const SERVICES: [&str; 12] = [
     "checkout", "cart", "payment", "catalog", "search", "users", "mail", "stock", "gateway", "billing",
@@ -56,7 +56,7 @@ const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
 
 /// The type of a variable in a message template.
 #[derive(Clone, Copy, Debug)]
-enum Value {
+enum VariableKind {
     Count,
     Millis,
     User,
@@ -65,41 +65,41 @@ enum Value {
     Bytes,
 }
 
-const TAILS: [(&str, Value); 8] = [
-    (" from ", Value::Address),
-    (" for user ", Value::User),
-    (" after ", Value::Millis),
-    (" with items: ", Value::Count),
-    (" in ", Value::Millis),
-    (", size ", Value::Bytes),
-    (", id ", Value::Uuid),
-    (", attempt ", Value::Count),
+const MESSAGE_SUFFIXES: [(&str, VariableKind); 8] = [
+    (" from ", VariableKind::Address),
+    (" for user ", VariableKind::User),
+    (" after ", VariableKind::Millis),
+    (" with items: ", VariableKind::Count),
+    (" in ", VariableKind::Millis),
+    (", size ", VariableKind::Bytes),
+    (", id ", VariableKind::Uuid),
+    (", attempt ", VariableKind::Count),
 ];
 
 #[derive(Clone, Debug)]
-struct Template {
+struct LineTemplate {
     level: &'static str,
     path: &'static str,
-    start: String,
-    tails: Vec<(&'static str, Value)>,
+    prefix: String,
+    suffixes: Vec<(&'static str, VariableKind)>,
 }
 
-impl Template {
-    fn new(random: &mut Random) -> Self {
-        let level = match random.below(100) {
+impl LineTemplate {
+    fn new(rng: &mut SeededRng) -> Self {
+        let level = match rng.below(100) {
             0..70 => "info",
             70..85 => "debug",
             85..95 => "warn",
             _ => "error",
         };
-        let start = format!("{} {}", random.of(&VERBS), random.of(&NOUNS));
-        let tails = (0..1 + random.below(2)).map(|_| random.of(&TAILS)).collect();
-        Self { level, path: random.of(&PATHS), start, tails }
+        let prefix = format!("{} {}", rng.choose(&VERBS), rng.choose(&NOUNS));
+        let suffixes = (0..1 + rng.below(2)).map(|_| rng.choose(&MESSAGE_SUFFIXES)).collect();
+        Self { level, path: rng.choose(&PATHS), prefix, suffixes }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum LineFormat {
     Json,
     Logfmt,
     Plain,
@@ -107,133 +107,134 @@ enum Form {
 
 /// A log line and the values for its structured metadata.
 #[derive(Clone, Debug)]
-pub(crate) struct Line {
+pub(crate) struct LogLine {
     pub(crate) level: &'static str,
     pub(crate) text: String,
-    pub(crate) trace: String,
+    pub(crate) trace_id: String,
 }
 
 /// Generates the log lines of one service.
 #[derive(Clone, Debug)]
-pub(crate) struct Service {
+pub(crate) struct SimulatedService {
     pub(crate) name: &'static str,
-    form: Form,
-    templates: Vec<Template>,
-    random: Random,
-    count: u64,
-    trace: String,
+    format: LineFormat,
+    templates: Vec<LineTemplate>,
+    rng: SeededRng,
+    line_count: u64,
+    trace_id: String,
 }
 
 /// The request that a pod is serving, and the number of lines that the pod will still log for it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Served {
-    trace: String,
-    left: usize,
+pub(crate) struct ActiveRequest {
+    trace_id: String,
+    remaining_lines: usize,
 }
 
-impl Service {
+impl SimulatedService {
     /// Returns all services for one client. The templates are the same for every client, but the random
     /// values differ.
-    pub(crate) fn all(sender: usize) -> Vec<Self> {
-        let forms = [Form::Json, Form::Logfmt, Form::Plain];
+    pub(crate) fn all(client: usize) -> Vec<Self> {
+        let formats = [LineFormat::Json, LineFormat::Logfmt, LineFormat::Plain];
         let service = |(number, name): (usize, &&'static str)| {
-            let mut random = Random::new(number as u64 + 1);
-            let templates = (0..TEMPLATES).map(|_| Template::new(&mut random)).collect();
-            let random = Random::new((number + 1_000 * (sender + 1)) as u64);
-            let form = forms[number % forms.len()];
-            Self { name, form, templates, random, count: 0, trace: String::new() }
+            let mut rng = SeededRng::new(number as u64 + 1);
+            let templates = (0..TEMPLATES_PER_SERVICE).map(|_| LineTemplate::new(&mut rng)).collect();
+            let rng = SeededRng::new((number + 1_000 * (client + 1)) as u64);
+            let format = formats[number % formats.len()];
+            Self { name, format, templates, rng, line_count: 0, trace_id: String::new() }
         };
         SERVICES.iter().enumerate().map(service).collect()
     }
 
     /// Generates the next line of the pod that is serving `request`.
-    pub(crate) fn line(&mut self, served: &mut Served, time_ns: i64) -> Line {
-        if served.left == 0 {
-            *served = Served { trace: self.random.id(), left: 3 + self.random.below(18) };
+    pub(crate) fn next_line(&mut self, request: &mut ActiveRequest, time_ns: i64) -> LogLine {
+        if request.remaining_lines == 0 {
+            *request =
+                ActiveRequest { trace_id: self.rng.trace_id(), remaining_lines: 3 + self.rng.below(18) };
         }
-        served.left -= 1;
-        self.trace.clone_from(&served.trace);
-        self.count += 1;
+        request.remaining_lines -= 1;
+        self.trace_id.clone_from(&request.trace_id);
+        self.line_count += 1;
         // Approximates a Zipf distribution: the logarithm of the rank is uniform.
-        let share = self.random.below(1 << 20) as f64 / f64::from(1 << 20);
-        let rank = (TEMPLATES as f64).powf(share) as usize - 1;
-        let template = self.templates[rank.min(TEMPLATES - 1)].clone();
-        let mut message = template.start.clone();
-        for (words, value) in &template.tails {
+        let fraction = self.rng.below(1 << 20) as f64 / f64::from(1 << 20);
+        let rank = (TEMPLATES_PER_SERVICE as f64).powf(fraction) as usize - 1;
+        let template = self.templates[rank.min(TEMPLATES_PER_SERVICE - 1)].clone();
+        let mut message = template.prefix.clone();
+        for (words, variable) in &template.suffixes {
             message.push_str(words);
-            self.value(*value, &mut message);
+            self.write_variable(*variable, &mut message);
         }
-        let text = match self.form {
-            Form::Json => self.json(&template, &message, time_ns),
-            Form::Logfmt => self.logfmt(&template, &message, time_ns),
-            Form::Plain => self.plain(&template, &message, time_ns),
+        let text = match self.format {
+            LineFormat::Json => self.format_json(&template, &message, time_ns),
+            LineFormat::Logfmt => self.format_logfmt(&template, &message, time_ns),
+            LineFormat::Plain => self.format_plain(&template, &message, time_ns),
         };
-        Line { level: template.level, text, trace: self.trace.clone() }
+        LogLine { level: template.level, text, trace_id: self.trace_id.clone() }
     }
 
-    fn value(&mut self, value: Value, out: &mut String) {
-        let random = &mut self.random;
-        let _ = match value {
-            Value::Count => write!(out, "{}", self.count / 10 + random.next() % 10),
-            Value::Millis => write!(out, "{}ms", random.below(40) * random.below(40)),
-            Value::User => write!(out, "user{:05}", random.below(300) * random.below(300)),
-            Value::Uuid => {
-                let (high, low) = (random.next(), random.next());
+    fn write_variable(&mut self, variable: VariableKind, out: &mut String) {
+        let rng = &mut self.rng;
+        let _ = match variable {
+            VariableKind::Count => write!(out, "{}", self.line_count / 10 + rng.next_u64() % 10),
+            VariableKind::Millis => write!(out, "{}ms", rng.below(40) * rng.below(40)),
+            VariableKind::User => write!(out, "user{:05}", rng.below(300) * rng.below(300)),
+            VariableKind::Uuid => {
+                let (high, low) = (rng.next_u64(), rng.next_u64());
                 write!(out, "{:08x}-{:04x}-4{:03x}-a", high >> 32, high >> 16 & 0xffff, high & 0xfff)
                     .and_then(|()| write!(out, "{:03x}-{:012x}", low >> 52, low & 0xffff_ffff_ffff))
             }
-            Value::Address => write!(out, "10.0.{}.{}", random.below(8), random.below(256)),
-            Value::Bytes => write!(out, "{}", random.below(1_000) * random.below(1_000)),
+            VariableKind::Address => write!(out, "10.0.{}.{}", rng.below(8), rng.below(256)),
+            VariableKind::Bytes => write!(out, "{}", rng.below(1_000) * rng.below(1_000)),
         };
     }
 
-    fn status(&mut self, level: &str) -> u32 {
+    fn random_status(&mut self, level: &str) -> u32 {
         match level {
-            "error" => self.random.of(&[500, 502, 503]),
-            "warn" => self.random.of(&[400, 404, 429]),
-            _ => self.random.of(&[200, 200, 200, 201, 204, 304]),
+            "error" => self.rng.choose(&[500, 502, 503]),
+            "warn" => self.rng.choose(&[400, 404, 429]),
+            _ => self.rng.choose(&[200, 200, 200, 201, 204, 304]),
         }
     }
 
-    fn json(&mut self, template: &Template, message: &str, time_ns: i64) -> String {
-        let (level, path, name, trace) = (template.level, template.path, self.name, self.trace.clone());
-        let (status, method) = (self.status(level), self.random.of(&METHODS));
-        let millis = self.random.below(60) * self.random.below(60);
+    fn format_json(&mut self, template: &LineTemplate, message: &str, time_ns: i64) -> String {
+        let (level, path, name, trace_id) = (template.level, template.path, self.name, self.trace_id.clone());
+        let (status, method) = (self.random_status(level), self.rng.choose(&METHODS));
+        let millis = self.rng.below(60) * self.rng.below(60);
         // Some JSON encoders escape non-ASCII characters.
-        let note = if self.random.one_in(50) { r" \u2013 caf\u00e9" } else { "" };
+        let note = if self.rng.one_in(50) { r" \u2013 caf\u00e9" } else { "" };
         format!(
-            r#"{{"ts":{}.{:03},"level":"{level}","logger":"{name}.http","msg":"{message}{note}","method":"{method}","path":"{path}","status":{status},"duration_ms":{millis},"trace_id":"{trace}"}}"#,
+            r#"{{"ts":{}.{:03},"level":"{level}","logger":"{name}.http","msg":"{message}{note}","method":"{method}","path":"{path}","status":{status},"duration_ms":{millis},"trace_id":"{trace_id}"}}"#,
             time_ns / 1_000_000_000,
             time_ns / 1_000_000 % 1_000,
         )
     }
 
-    fn logfmt(&mut self, template: &Template, message: &str, time_ns: i64) -> String {
-        let (level, path, name, trace) = (template.level, template.path, self.name, self.trace.clone());
-        let (status, method) = (self.status(level), self.random.of(&METHODS));
-        let millis = self.random.below(60) * self.random.below(60);
+    fn format_logfmt(&mut self, template: &LineTemplate, message: &str, time_ns: i64) -> String {
+        let (level, path, name, trace_id) = (template.level, template.path, self.name, self.trace_id.clone());
+        let (status, method) = (self.random_status(level), self.rng.choose(&METHODS));
+        let millis = self.rng.below(60) * self.rng.below(60);
         format!(
-            r#"ts={}.{:03} level={level} logger={name}.http msg="{message}" method={method} path={path} status={status} duration_ms={millis} trace_id={trace}"#,
+            r#"ts={}.{:03} level={level} logger={name}.http msg="{message}" method={method} path={path} status={status} duration_ms={millis} trace_id={trace_id}"#,
             time_ns / 1_000_000_000,
             time_ns / 1_000_000 % 1_000,
         )
     }
 
-    fn plain(&mut self, template: &Template, message: &str, time_ns: i64) -> String {
+    fn format_plain(&mut self, template: &LineTemplate, message: &str, time_ns: i64) -> String {
         let (seconds, millis) = (time_ns / 1_000_000_000 % 86_400, time_ns / 1_000_000 % 1_000);
         let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-        let (level, name, thread) = (template.level.to_uppercase(), self.name, self.random.below(16));
+        let (level, name, thread) = (template.level.to_uppercase(), self.name, self.rng.below(16));
         // The gateway logs with ANSI color codes.
-        let (colour, end) = if name == "gateway" { ("\u{1b}[32m", "\u{1b}[0m") } else { ("", "") };
+        let (color, reset) = if name == "gateway" { ("\u{1b}[32m", "\u{1b}[0m") } else { ("", "") };
         let mut text = format!(
-            "{hour:02}:{minute:02}:{second:02}.{millis:03} [worker-{thread}] {colour}{level:5}{end} \
+            "{hour:02}:{minute:02}:{second:02}.{millis:03} [worker-{thread}] {color}{level:5}{reset} \
              com.shop.{name}.Handler - {message}"
         );
-        if template.level == "error" && self.random.one_in(TRACED_ERRORS) {
-            let noun = template.start.rsplit(' ').next().unwrap_or_default();
+        if template.level == "error" && self.rng.one_in(ERRORS_PER_STACK_TRACE) {
+            let noun = template.prefix.rsplit(' ').next().unwrap_or_default();
             let _ = write!(text, "\njava.lang.IllegalStateException: no {noun} left");
-            let path = self.random.below(20);
-            for frame in 0..FRAMES {
+            let path = self.rng.below(20);
+            for frame in 0..STACK_TRACE_FRAMES {
                 let (class, line) = ((path + frame) % 50, 10 + (path * 31 + frame * 17) % 400);
                 let _ = write!(text, "\n\tat com.shop.{name}.Step{class}.run(Step{class}.java:{line})");
             }
@@ -247,10 +248,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_lines_of_all_forms() {
+    fn lines_are_deterministic_in_all_formats() {
         let lines = || {
-            let (mut services, mut served) = (Service::all(0), Served::default());
-            let mut line = |service: &mut Service| service.line(&mut served, 1_700_000_000_123_456_789).text;
+            let (mut services, mut request) = (SimulatedService::all(0), ActiveRequest::default());
+            let mut line = |service: &mut SimulatedService| {
+                service.next_line(&mut request, 1_700_000_000_123_456_789).text
+            };
             (0..300).flat_map(|_| services.iter_mut().map(&mut line).collect::<Vec<_>>()).collect::<Vec<_>>()
         };
         let all = lines();
@@ -258,6 +261,6 @@ mod tests {
         assert!(all[0].starts_with(r#"{"ts":1700000000.123,"level":""#), "{}", all[0]);
         assert!(all[1].starts_with("ts=1700000000.123 level="), "{}", all[1]);
         assert!(all[2].starts_with("22:13:20.123 [worker-"), "{}", all[2]);
-        assert!(all.iter().any(|line| line.lines().count() == FRAMES + 2));
+        assert!(all.iter().any(|line| line.lines().count() == STACK_TRACE_FRAMES + 2));
     }
 }

@@ -7,23 +7,23 @@ use anyhow::Result;
 use prost::Message;
 use tricord_testkit::prompb;
 
-use super::lines::{Line, Served, Service};
-use crate::random::Random;
+use super::lines::{ActiveRequest, LogLine, SimulatedService};
+use crate::random::SeededRng;
 
 /// Bytes of log lines per request, which is typical of log agents.
 const BYTES_PER_REQUEST: usize = 1_000_000;
 /// One in this many lines is late, by up to three hours.
-const LATE: usize = 100;
+const LATE_LINE_ONE_IN: usize = 100;
 /// One in this many lines has the same timestamp as the previous line.
-const SAME_TIME: usize = 20;
+const SAME_TIMESTAMP_ONE_IN: usize = 20;
 /// One in this many lines starts a burst, in which all lines belong to one stream.
-const BURSTS: usize = 5_000;
-const BURST: usize = 200;
+const BURST_ONE_IN: usize = 5_000;
+const LINES_PER_BURST: usize = 200;
 const HOUR_NS: i64 = 3_600_000_000_000;
 
 /// The size and time range of a log load.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
+pub(crate) struct LogLoadSpec {
     /// Total size of the log lines.
     pub(crate) bytes: usize,
     pub(crate) streams: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Load {
 
 /// An encoded push request, with the number and total size of its lines.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct EncodedPush {
     pub(crate) body: Vec<u8>,
     pub(crate) lines: u64,
     pub(crate) bytes: u64,
@@ -43,25 +43,25 @@ pub(crate) struct Request {
 #[derive(Clone, PartialEq, Message)]
 struct PushRequest {
     #[prost(message, repeated, tag = "1")]
-    streams: Vec<Stream>,
+    streams: Vec<PushStream>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Stream {
+struct PushStream {
     #[prost(string, tag = "1")]
     labels: String,
     #[prost(message, repeated, tag = "2")]
-    entries: Vec<Entry>,
+    entries: Vec<PushEntry>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Entry {
+struct PushEntry {
     #[prost(message, optional, tag = "1")]
     timestamp: Option<Timestamp>,
     #[prost(string, tag = "2")]
     line: String,
     #[prost(message, repeated, tag = "3")]
-    metadata: Vec<Pair>,
+    metadata: Vec<LabelPair>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -73,99 +73,104 @@ struct Timestamp {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Pair {
+struct LabelPair {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
     value: String,
 }
 
-impl Entry {
-    fn new(time_ns: i64, line: Line) -> Self {
-        let pair = |name: &str, value: &str| Pair { name: name.to_owned(), value: value.to_owned() };
+impl PushEntry {
+    fn new(time_ns: i64, line: LogLine) -> Self {
+        let pair = |name: &str, value: &str| LabelPair { name: name.to_owned(), value: value.to_owned() };
         let (seconds, nanos) = (time_ns / 1_000_000_000, (time_ns % 1_000_000_000) as i32);
         // Structured lines contain the trace ID. Plain-text lines get it as structured metadata.
-        let trace = (!line.text.contains("trace_id")).then(|| pair("trace_id", &line.trace));
-        let metadata = [pair("level", line.level)].into_iter().chain(trace).collect();
+        let trace_id = (!line.text.contains("trace_id")).then(|| pair("trace_id", &line.trace_id));
+        let metadata = [pair("level", line.level)].into_iter().chain(trace_id).collect();
         Self { timestamp: Some(Timestamp { seconds, nanos }), line: line.text, metadata }
     }
 }
 
 /// One client's requests, and the ID of a trace from the middle of its time range.
 #[derive(Debug, Default)]
-pub(crate) struct Part {
-    pub(crate) requests: Vec<Request>,
-    pub(crate) trace: String,
+pub(crate) struct ClientLoad {
+    pub(crate) requests: Vec<EncodedPush>,
+    pub(crate) trace_id: String,
 }
 
 /// Returns the labels of a stream. Each stream is one pod of a service.
-fn labels(service: &Service, stream: usize) -> String {
+fn stream_labels(service: &SimulatedService, stream: usize) -> String {
     let name = service.name;
-    let pod = Random::new(stream as u64).next() & 0xff_ffff_ffff;
+    let pod = SeededRng::new(stream as u64).next_u64() & 0xff_ffff_ffff;
     format!(r#"{{cluster="eu", namespace="shop", service="{name}", pod="{name}-{pod:010x}"}}"#)
 }
 
-impl Part {
+impl ClientLoad {
     /// Generates the load for one of `clients` clients. Streams are assigned round-robin.
     ///
     /// # Errors
     /// Fails if a request cannot be compressed.
-    pub(crate) fn new(load: Load, (number, of): (usize, usize)) -> Result<Self> {
-        let (mut services, mut random) = (Service::all(number), Random::new(77 + number as u64));
-        let streams: Vec<usize> = (number..load.streams.max(of)).step_by(of).collect();
-        let mut served = vec![Served::default(); streams.len()];
-        let target = load.bytes / of;
-        let (mut part, mut batch, mut sent) = (Self::default(), Batch::default(), 0);
-        let (mut time_ns, mut burst) = (load.start_ns + 1, (0, 0));
-        while sent < target {
-            if burst.1 == 0 && random.one_in(BURSTS) {
-                burst = (random.below(streams.len()), BURST);
+    pub(crate) fn new(spec: LogLoadSpec, (client, clients): (usize, usize)) -> Result<Self> {
+        let (mut services, mut rng) = (SimulatedService::all(client), SeededRng::new(77 + client as u64));
+        let streams: Vec<usize> = (client..spec.streams.max(clients)).step_by(clients).collect();
+        let mut active_requests = vec![ActiveRequest::default(); streams.len()];
+        let target_bytes = spec.bytes / clients;
+        let (mut load, mut builder, mut generated_bytes) = (Self::default(), PushBuilder::default(), 0);
+        let (mut time_ns, mut burst) = (spec.start_ns + 1, (0, 0));
+        while generated_bytes < target_bytes {
+            if burst.1 == 0 && rng.one_in(BURST_ONE_IN) {
+                burst = (rng.below(streams.len()), LINES_PER_BURST);
             }
             // Skew the distribution, so that some pods log more than others.
-            let any = random.below(streams.len()).min(random.below(streams.len()));
-            let at = if burst.1 > 0 { burst.0 } else { any };
+            let random_index = rng.below(streams.len()).min(rng.below(streams.len()));
+            let index = if burst.1 > 0 { burst.0 } else { random_index };
             burst.1 = burst.1.saturating_sub(1);
-            let due = (load.end_ns - load.start_ns) as f64 * (sent as f64 / target as f64);
-            if !random.one_in(SAME_TIME) {
-                time_ns = (load.start_ns + due as i64).max(time_ns) + 1 + random.below(1_000) as i64;
+            let offset_ns =
+                (spec.end_ns - spec.start_ns) as f64 * (generated_bytes as f64 / target_bytes as f64);
+            if !rng.one_in(SAME_TIMESTAMP_ONE_IN) {
+                time_ns = (spec.start_ns + offset_ns as i64).max(time_ns) + 1 + rng.below(1_000) as i64;
             }
-            let late = if random.one_in(LATE) { (random.next() % (3 * HOUR_NS) as u64) as i64 } else { 0 };
-            let time_ns = if time_ns - late > load.start_ns { time_ns - late } else { time_ns };
-            let stream = streams[at];
-            let kinds = services.len();
-            let service = &mut services[stream % kinds];
-            let line = service.line(&mut served[at], time_ns);
-            if sent > target / 2 && part.trace.is_empty() {
-                part.trace.clone_from(&line.trace);
+            let delay_ns =
+                if rng.one_in(LATE_LINE_ONE_IN) { (rng.next_u64() % (3 * HOUR_NS) as u64) as i64 } else { 0 };
+            let time_ns = if time_ns - delay_ns > spec.start_ns { time_ns - delay_ns } else { time_ns };
+            let stream = streams[index];
+            let service_count = services.len();
+            let service = &mut services[stream % service_count];
+            let line = service.next_line(&mut active_requests[index], time_ns);
+            if generated_bytes > target_bytes / 2 && load.trace_id.is_empty() {
+                load.trace_id.clone_from(&line.trace_id);
             }
-            sent += line.text.len();
-            batch.bytes += line.text.len();
-            let entries =
-                &mut batch.streams.entry(stream).or_insert_with(|| (labels(service, stream), vec![])).1;
-            entries.push(Entry::new(time_ns, line));
-            if batch.bytes >= BYTES_PER_REQUEST {
-                part.requests.push(std::mem::take(&mut batch).request()?);
+            generated_bytes += line.text.len();
+            builder.bytes += line.text.len();
+            let entries = &mut builder
+                .streams
+                .entry(stream)
+                .or_insert_with(|| (stream_labels(service, stream), vec![]))
+                .1;
+            entries.push(PushEntry::new(time_ns, line));
+            if builder.bytes >= BYTES_PER_REQUEST {
+                load.requests.push(std::mem::take(&mut builder).finish()?);
             }
         }
-        part.requests.push(batch.request()?);
-        Ok(part)
+        load.requests.push(builder.finish()?);
+        Ok(load)
     }
 }
 
 /// Accumulates the entries of one push request, grouped by stream.
 #[derive(Default)]
-struct Batch {
-    streams: BTreeMap<usize, (String, Vec<Entry>)>,
+struct PushBuilder {
+    streams: BTreeMap<usize, (String, Vec<PushEntry>)>,
     bytes: usize,
 }
 
-impl Batch {
-    fn request(self) -> Result<Request> {
-        let streams = self.streams.into_values().map(|(labels, entries)| Stream { labels, entries });
+impl PushBuilder {
+    fn finish(self) -> Result<EncodedPush> {
+        let streams = self.streams.into_values().map(|(labels, entries)| PushStream { labels, entries });
         let request = PushRequest { streams: streams.collect() };
         let lines = request.streams.iter().map(|stream| stream.entries.len() as u64).sum();
-        let body = prompb::compressed(&request.encode_to_vec())?;
-        Ok(Request { body, lines, bytes: self.bytes as u64 })
+        let body = prompb::snappy_compress(&request.encode_to_vec())?;
+        Ok(EncodedPush { body, lines, bytes: self.bytes as u64 })
     }
 }
 
@@ -174,13 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_have_the_text_that_was_asked_for() {
-        let load = Load { bytes: 6_000_000, streams: 50, start_ns: HOUR_NS, end_ns: 7 * HOUR_NS };
-        let parts: Vec<Part> = (0..3).map(|number| Part::new(load, (number, 3)).unwrap()).collect();
-        let requests = parts.iter().flat_map(|part| &part.requests);
+    fn generates_requested_number_of_bytes() {
+        let spec = LogLoadSpec { bytes: 6_000_000, streams: 50, start_ns: HOUR_NS, end_ns: 7 * HOUR_NS };
+        let loads: Vec<ClientLoad> =
+            (0..3).map(|client| ClientLoad::new(spec, (client, 3)).unwrap()).collect();
+        let requests = loads.iter().flat_map(|load| &load.requests);
         let bytes: u64 = requests.clone().map(|request| request.bytes).sum();
         assert!((6_000_000..6_050_000).contains(&bytes), "{bytes}");
         assert!(requests.map(|request| request.lines).sum::<u64>() > 15_000);
-        assert_eq!(parts[0].trace.len(), 32);
+        assert_eq!(loads[0].trace_id.len(), 32);
     }
 }

@@ -3,47 +3,50 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::queries::Shape;
-use crate::comparison::peer::Role;
-use crate::comparison::result_digest::Said;
+use super::queries::ResultKind;
+use crate::comparison::peer::ServerVendor;
+use crate::comparison::result_digest::ResultDigest;
 
-fn list<'a>(answer: &'a Value, path: &str) -> Result<&'a Vec<Value>> {
-    let list = answer.pointer(path).and_then(Value::as_array);
-    list.with_context(|| format!("an answer without {path}: {answer}"))
+fn array_at<'a>(response: &'a Value, path: &str) -> Result<&'a Vec<Value>> {
+    let array = response.pointer(path).and_then(Value::as_array);
+    array.with_context(|| format!("response has no array at {path}: {response}"))
 }
 
 /// Parses a response and returns the digest of its result.
 ///
 /// # Errors
 /// Fails if the response does not have the expected format.
-pub(crate) fn read(role: Role, shape: Shape, body: &[u8]) -> Result<Said> {
-    let is_lines_of_json = role == Role::Victoria && shape == Shape::Lines;
-    if is_lines_of_json {
+pub(crate) fn parse_digest(vendor: ServerVendor, kind: ResultKind, body: &[u8]) -> Result<ResultDigest> {
+    let is_json_lines = vendor == ServerVendor::Victoria && kind == ResultKind::Lines;
+    if is_json_lines {
         let rows = serde_json::Deserializer::from_slice(body).into_iter::<Value>();
-        let rows = rows.collect::<Result<Vec<_>, _>>().context("a line is not JSON")?;
-        return Ok(Said::of_texts(rows.iter().filter_map(|row| row["_msg"].as_str())));
+        let rows =
+            rows.collect::<Result<Vec<_>, _>>().context("response has a line that is not valid JSON")?;
+        return Ok(ResultDigest::from_strings(rows.iter().filter_map(|row| row["_msg"].as_str())));
     }
-    let answer: Value = serde_json::from_slice(body)
-        .with_context(|| format!("not JSON: {}", String::from_utf8_lossy(body)))?;
-    let number = |pair: &Value| pair[1].as_str().and_then(|text| text.parse::<f64>().ok());
-    Ok(match shape {
-        Shape::Lines => {
-            let streams = list(&answer, "/data/result")?.iter();
+    let response: Value = serde_json::from_slice(body)
+        .with_context(|| format!("response is not valid JSON: {}", String::from_utf8_lossy(body)))?;
+    let sample_value = |pair: &Value| pair[1].as_str().and_then(|text| text.parse::<f64>().ok());
+    Ok(match kind {
+        ResultKind::Lines => {
+            let streams = array_at(&response, "/data/result")?.iter();
             let entries = streams.flat_map(|stream| stream["values"].as_array().into_iter().flatten());
-            Said::of_texts(entries.filter_map(|entry| entry[1].as_str()))
+            ResultDigest::from_strings(entries.filter_map(|entry| entry[1].as_str()))
         }
-        Shape::Steps(_) => {
-            let series = list(&answer, "/data/result")?.iter();
+        ResultKind::Range(_) => {
+            let series = array_at(&response, "/data/result")?.iter();
             let points = series.flat_map(|series| series["values"].as_array().into_iter().flatten());
-            Said::of_numbers(points.filter_map(number))
+            ResultDigest::from_values(points.filter_map(sample_value))
         }
-        Shape::Whole => Said::of_numbers(
-            list(&answer, "/data/result")?.iter().filter_map(|series| number(&series["value"])),
+        ResultKind::Instant => ResultDigest::from_values(
+            array_at(&response, "/data/result")?.iter().filter_map(|series| sample_value(&series["value"])),
         ),
-        Shape::Values(_) if role == Role::Victoria => {
-            Said::of_texts(list(&answer, "/values")?.iter().filter_map(|value| value["value"].as_str()))
+        ResultKind::LabelValues(_) if vendor == ServerVendor::Victoria => ResultDigest::from_strings(
+            array_at(&response, "/values")?.iter().filter_map(|value| value["value"].as_str()),
+        ),
+        ResultKind::LabelValues(_) => {
+            ResultDigest::from_strings(array_at(&response, "/data")?.iter().filter_map(Value::as_str))
         }
-        Shape::Values(_) => Said::of_texts(list(&answer, "/data")?.iter().filter_map(Value::as_str)),
     })
 }
 
@@ -52,20 +55,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_lines_agree_in_both_forms() {
+    fn same_lines_match_across_response_formats() {
         let loki = br#"{"status":"success","data":{"resultType":"streams","result":[
             {"stream":{},"values":[["2","b"],["1","a"]]}]}}"#;
         let victoria = b"{\"_msg\":\"a\",\"_time\":\"x\"}\n{\"_msg\":\"b\"}\n";
-        let loki = read(Role::Grafana, Shape::Lines, loki).unwrap();
-        let victoria = read(Role::Victoria, Shape::Lines, victoria).unwrap();
+        let loki = parse_digest(ServerVendor::Grafana, ResultKind::Lines, loki).unwrap();
+        let victoria = parse_digest(ServerVendor::Victoria, ResultKind::Lines, victoria).unwrap();
         assert_eq!(loki.items, 2);
-        assert!(loki.agrees(victoria));
+        assert!(loki.matches(victoria));
     }
 
     #[test]
-    fn numbers_that_are_zero_do_not_count() {
-        let answer = br#"{"data":{"result":[{"values":[[1,"2"],[2,"0"],[3,"3.5"]]}]}}"#;
-        let said = read(Role::Tricord, Shape::Steps(1), answer).unwrap();
-        assert_eq!((said.items, said.sum), (2, 5.5));
+    fn ignores_zero_samples() {
+        let response = br#"{"data":{"result":[{"values":[[1,"2"],[2,"0"],[3,"3.5"]]}]}}"#;
+        let digest = parse_digest(ServerVendor::Tricord, ResultKind::Range(1), response).unwrap();
+        assert_eq!((digest.items, digest.sum), (2, 5.5));
     }
 }

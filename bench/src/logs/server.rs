@@ -2,41 +2,41 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::comparison::peer::{Recipe, Role, grafana, victoria};
+use crate::comparison::peer::{ServerSpec, ServerVendor, grafana_args, victoria_args};
 
 /// Returns the specs of Tricord, VictoriaLogs and Loki, given their binaries.
-pub(crate) fn recipes([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [Recipe; 3] {
+pub(crate) fn server_specs([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [ServerSpec; 3] {
     [
-        Recipe::tricord(tricord, (0, "/loki/api/v1/push")),
-        Recipe {
-            role: Role::Victoria,
+        ServerSpec::tricord(tricord, (0, "/loki/api/v1/push")),
+        ServerSpec {
+            vendor: ServerVendor::Victoria,
             name: "VictoriaLogs",
-            program: victoria_logs,
+            binary: victoria_logs,
             // By default, VictoriaLogs stores the fields of JSON lines instead of the original lines.
-            args: |data, port| {
-                Ok([victoria(data, port), vec!["-loki.disableMessageParsing".to_owned()]].concat())
+            args: |data_dir, port| {
+                Ok([victoria_args(data_dir, port), vec!["-loki.disableMessageParsing".to_owned()]].concat())
             },
-            door: (0, "/insert/loki/api/v1/push"),
+            ingest_endpoint: (0, "/insert/loki/api/v1/push"),
             flush: None,
-            kept: "",
+            storage_subdir: "",
         },
-        Recipe {
-            role: Role::Grafana,
+        ServerSpec {
+            vendor: ServerVendor::Grafana,
             name: "Loki",
-            program: loki,
-            args: |data, port| grafana(data, &loki_config(data, port)),
-            door: (0, "/loki/api/v1/push"),
+            binary: loki,
+            args: |data_dir, port| grafana_args(data_dir, &loki_config(data_dir, port)),
+            ingest_endpoint: (0, "/loki/api/v1/push"),
             flush: Some(("/flush", "loki_ingester_memory_chunks 0")),
             // Count only chunks and index. The other directories hold caches and a WAL of already flushed
             // data.
-            kept: "chunks",
+            storage_subdir: "chunks",
         },
     ]
 }
 
 /// Returns the configuration for a single Loki process with local storage, raised limits and no result cache.
-fn loki_config(data: &Path, port: u16) -> String {
-    let (folder, grpc) = (data.display(), port + 1);
+fn loki_config(data_dir: &Path, port: u16) -> String {
+    let (dir, grpc) = (data_dir.display(), port + 1);
     format!(
         "auth_enabled: false
 server: {{http_listen_address: 127.0.0.1, http_listen_port: {port}, grpc_listen_address: 127.0.0.1,
@@ -44,14 +44,14 @@ server: {{http_listen_address: 127.0.0.1, http_listen_port: {port}, grpc_listen_
   grpc_server_max_send_msg_size: 104857600}}
 common:
   instance_addr: 127.0.0.1
-  path_prefix: {folder}
+  path_prefix: {dir}
   replication_factor: 1
   ring: {{kvstore: {{store: inmemory}}}}
-  storage: {{filesystem: {{chunks_directory: {folder}/chunks, rules_directory: {folder}/rules}}}}
+  storage: {{filesystem: {{chunks_directory: {dir}/chunks, rules_directory: {dir}/rules}}}}
 schema_config:
   configs:
     - {{from: 2020-01-01, store: tsdb, object_store: filesystem, schema: v13, index: {{prefix: index_, period: 24h}}}}
-storage_config: {{use_thanos_objstore: false, filesystem: {{directory: {folder}/chunks}}}}
+storage_config: {{use_thanos_objstore: false, filesystem: {{directory: {dir}/chunks}}}}
 ingester: {{max_chunk_age: 8h, wal: {{flush_on_shutdown: true}}}}
 query_range: {{cache_results: false}}
 limits_config:

@@ -7,31 +7,31 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::fleet::{Crowd, SERIES_PER_HOST};
-use crate::ingest::{self, Acked, CONNECTIONS};
-use crate::load::{Scenario, Wire, hosts_up};
+use crate::fleet::{HostGroup, SERIES_PER_HOST};
+use crate::ingest::{self, AckStats, CONNECTIONS};
+use crate::load::{LoadScenario, WriteProtocol, hosts_up_request};
 use crate::proc;
-use crate::queries::{self, Query};
+use crate::queries::{self, MetricsQuery};
 use crate::report::median;
 use crate::request::SAMPLES_PER_REQUEST;
-use crate::server::{Kind, Programs, Server, metric};
+use crate::server::{MetricsServer, ServerBinaries, ServerKind, fetch_metric};
 
 /// Each query is repeated for at least this long, because the kernel reports CPU time in units of 10 ms.
-const ASK_FOR: Duration = Duration::from_secs(1);
+const MIN_QUERY_DURATION: Duration = Duration::from_secs(1);
 /// A server that uses almost no CPU for this long has finished its background work, because its maintenance
 /// interval is shorter.
-const AT_REST_FOR: Duration = Duration::from_millis(2_500);
-const AT_REST_CPU_S: f64 = 0.1;
-const REST_LIMIT: Duration = Duration::from_secs(120);
+const QUIESCENT_PERIOD: Duration = Duration::from_millis(2_500);
+const MAX_QUIESCENT_CPU_S: f64 = 0.1;
+const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum wait for idle series to be evicted from the data node and from the ingester's label cache.
-const IDLE_LIMIT: Duration = Duration::from_secs(13 * 60);
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(13 * 60);
 /// Time after the eviction for the allocator to return the memory to the kernel.
-const RELEASE: Duration = Duration::from_secs(12);
+const MEMORY_RELEASE_DELAY: Duration = Duration::from_secs(12);
 
 /// Measurements of one step. Times are server CPU time. Memory is anonymous memory, minus that of the empty
 /// server.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Step {
+pub(super) struct ScalingStep {
     pub(super) series: usize,
     pub(super) samples_per_series: i64,
     /// Time per series for the first scrape, including the background work that it causes.
@@ -46,20 +46,20 @@ pub(super) struct Step {
     pub(super) all_hosts_ns: f64,
     /// Time per sample read for a query over one host.
     pub(super) one_host_ns: f64,
-    pub(super) idle: Option<Idle>,
+    pub(super) idle: Option<IdleMemory>,
 }
 
-impl Step {
+impl ScalingStep {
     /// Returns the median of each figure over the rounds of one load.
     pub(super) fn median(rounds: &[Self]) -> Option<Self> {
-        let of = |figure: fn(&Self) -> f64| median(rounds.iter().map(figure));
+        let median_of = |figure: fn(&Self) -> f64| median(rounds.iter().map(figure));
         Some(Self {
-            new_series_us: of(|step| step.new_series_us)?,
-            later_sample_us: of(|step| step.later_sample_us)?,
-            write_out_us: of(|step| step.write_out_us)?,
-            bytes_per_series: of(|step| step.bytes_per_series)?,
-            all_hosts_ns: of(|step| step.all_hosts_ns)?,
-            one_host_ns: of(|step| step.one_host_ns)?,
+            new_series_us: median_of(|step| step.new_series_us)?,
+            later_sample_us: median_of(|step| step.later_sample_us)?,
+            write_out_us: median_of(|step| step.write_out_us)?,
+            bytes_per_series: median_of(|step| step.bytes_per_series)?,
+            all_hosts_ns: median_of(|step| step.all_hosts_ns)?,
+            one_host_ns: median_of(|step| step.one_host_ns)?,
             ..rounds.first()?.clone()
         })
     }
@@ -67,7 +67,7 @@ impl Step {
 
 /// Memory usage after nearly all series have stopped receiving samples.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Idle {
+pub(super) struct IdleMemory {
     /// Memory after the flush and the queries, before any series is idle.
     pub(super) before_bytes: u64,
     pub(super) after_s: f64,
@@ -82,71 +82,78 @@ pub(super) struct Idle {
 /// # Errors
 /// Fails if the server does not start, rejects a request, or returns fewer samples than were written.
 pub(super) async fn measure(
-    programs: &Programs,
-    data: &Path,
-    load: Scenario,
+    binaries: &ServerBinaries,
+    data_dir: &Path,
+    load: LoadScenario,
     end_ms: i64,
     later_ms: Option<i64>,
-) -> Result<Step> {
-    if data.exists() {
-        std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
+) -> Result<ScalingStep> {
+    if data_dir.exists() {
+        std::fs::remove_dir_all(data_dir).with_context(|| format!("cannot remove {}", data_dir.display()))?;
     }
     // With the default memory limit, the largest step would measure the time spent on rejected writes.
-    let limit = format!("--memory-limit={}MiB", proc::machine_bytes()? >> 20);
-    let server = Server::spawn(Kind::Tricord, programs, data, None, &[limit])?.once_ready().await?;
+    let limit = format!("--memory-limit={}MiB", proc::total_memory_bytes()? >> 20);
+    let server = MetricsServer::spawn(ServerKind::Tricord, binaries, data_dir, None, &[limit])?
+        .wait_until_ready()
+        .await?;
     let (pid, hosts) = (server.pid(), load.series / SERIES_PER_HOST);
-    let empty = proc::memory(pid)?.anonymous;
-    let [began_s, first_s, written_s] =
-        write(&server, load, end_ms).await.with_context(|| server.process.log())?;
-    let held = proc::memory(pid)?.anonymous.saturating_sub(empty);
-    server.write_out().await?;
-    let write_out_s = at_rest(&server).await? - written_s;
+    let baseline_bytes = proc::memory(pid)?.anonymous;
+    let [start_cpu_s, first_cpu_s, end_cpu_s] =
+        write_load(&server, load, end_ms).await.with_context(|| server.process.log())?;
+    let used_bytes = proc::memory(pid)?.anonymous.saturating_sub(baseline_bytes);
+    server.flush().await?;
+    let flush_cpu_s = wait_until_quiescent(&server).await? - end_cpu_s;
     let one_host = r#"node_cpu_seconds_total{instance="host-00003:9100"}"#;
-    let step = Step {
+    let step = ScalingStep {
         series: load.series,
         samples_per_series: load.ticks,
-        new_series_us: (first_s - began_s) * 1e6 / load.series as f64,
-        later_sample_us: (written_s - first_s) * 1e6 / (load.samples() - load.series as u64) as f64,
-        write_out_us: write_out_s * 1e6 / load.samples() as f64,
-        bytes_per_series: held as f64 / load.series as f64,
-        all_hosts_ns: per_point(&server, ("node_network_receive_bytes_total", 4 * hosts), load, end_ms)
-            .await?,
-        one_host_ns: per_point(&server, (one_host, 64), load, end_ms).await?,
+        new_series_us: (first_cpu_s - start_cpu_s) * 1e6 / load.series as f64,
+        later_sample_us: (end_cpu_s - first_cpu_s) * 1e6 / (load.samples() - load.series as u64) as f64,
+        write_out_us: flush_cpu_s * 1e6 / load.samples() as f64,
+        bytes_per_series: used_bytes as f64 / load.series as f64,
+        all_hosts_ns: query_ns_per_sample(
+            &server,
+            ("node_network_receive_bytes_total", 4 * hosts),
+            load,
+            end_ms,
+        )
+        .await?,
+        one_host_ns: query_ns_per_sample(&server, (one_host, 64), load, end_ms).await?,
         idle: match later_ms {
-            Some(later_ms) => Some(idle(&server, later_ms, empty).await?),
+            Some(later_ms) => Some(measure_idle_memory(&server, later_ms, baseline_bytes).await?),
             None => None,
         },
     };
     drop(server);
-    std::fs::remove_dir_all(data)?;
+    std::fs::remove_dir_all(data_dir)?;
     Ok(step)
 }
 
 /// Writes the load, and returns the server's CPU seconds before the first scrape, after the first scrape, and
 /// after the last.
-async fn write(server: &Server, load: Scenario, end_ms: i64) -> Result<[f64; 3]> {
-    let crowd = |number| Crowd::new((number..load.series / SERIES_PER_HOST).step_by(CONNECTIONS));
-    let mut crowds: Vec<Crowd> = (0..CONNECTIONS).map(crowd).collect();
-    let (began_s, mut first_s) = (proc::cpu_s(server.pid())?, 0.0);
+async fn write_load(server: &MetricsServer, load: LoadScenario, end_ms: i64) -> Result<[f64; 3]> {
+    let group = |connection| HostGroup::new((connection..load.series / SERIES_PER_HOST).step_by(CONNECTIONS));
+    let mut groups: Vec<HostGroup> = (0..CONNECTIONS).map(group).collect();
+    let (start_cpu_s, mut first_cpu_s) = (proc::cpu_s(server.pid())?, 0.0);
     for tick in 0..load.ticks {
-        let from_ms = end_ms - load.span_ms() + tick * load.interval_ms;
+        let from_ms = end_ms - load.duration_ms() + tick * load.interval_ms;
         let scrape =
-            crowds.iter_mut().map(|crowd| crowd.scrape(from_ms, load.interval_ms)).collect::<Result<_>>()?;
-        ingest::send_to(&server.probe, Wire::V1, scrape, &mut Acked::default()).await?;
+            groups.iter_mut().map(|group| group.scrape(from_ms, load.interval_ms)).collect::<Result<_>>()?;
+        ingest::send_batch_to(&server.probe, WriteProtocol::V1, scrape, &mut AckStats::default()).await?;
         if tick == 0 {
-            first_s = at_rest(server).await?;
+            first_cpu_s = wait_until_quiescent(server).await?;
         }
     }
-    Ok([began_s, first_s, proc::cpu_s(server.pid())?])
+    Ok([start_cpu_s, first_cpu_s, proc::cpu_s(server.pid())?])
 }
 
 /// Waits until the server's background work has finished, and returns its total CPU seconds.
-async fn at_rest(server: &Server) -> Result<f64> {
-    let (began, mut used_s) = (Instant::now(), proc::cpu_s(server.pid())?);
+async fn wait_until_quiescent(server: &MetricsServer) -> Result<f64> {
+    let (started, mut used_s) = (Instant::now(), proc::cpu_s(server.pid())?);
     loop {
-        tokio::time::sleep(AT_REST_FOR).await;
+        tokio::time::sleep(QUIESCENT_PERIOD).await;
         let before_s = std::mem::replace(&mut used_s, proc::cpu_s(server.pid())?);
-        if used_s - before_s <= AT_REST_CPU_S || began.elapsed() > REST_LIMIT {
+        if used_s - before_s <= MAX_QUIESCENT_CPU_S || started.elapsed() > QUIESCENCE_TIMEOUT {
             return Ok(used_s);
         }
     }
@@ -154,56 +161,64 @@ async fn at_rest(server: &Server) -> Result<f64> {
 
 /// Returns the CPU nanoseconds per sample of a warm sum of rates over all samples of `selector`, which
 /// matches `series` series.
-async fn per_point(
-    server: &Server,
+async fn query_ns_per_sample(
+    server: &MetricsServer,
     (selector, series): (&str, usize),
-    load: Scenario,
+    load: LoadScenario,
     end_ms: i64,
 ) -> Result<f64> {
-    let (client, end, span) = (&server.probe, end_ms / 1000, load.span_ms() / 1000);
-    let (points, step) = (series as f64 * load.ticks as f64, load.interval_ms / 1000);
+    let (client, end, span) = (&server.probe, end_ms / 1000, load.duration_ms() / 1000);
+    let (samples, step) = (series as f64 * load.ticks as f64, load.interval_ms / 1000);
     let count = format!("sum(count_over_time({selector}[{}s]))", span + step);
     let found = client.value(&count, Some(end as f64)).await?;
-    ensure!(found == points, "{count} is {found}, not {points}");
+    ensure!(found == samples, "{count} returned {found}, expected {samples}");
     let mut parameters = vec![("query", format!("sum(rate({selector}[1m]))"))];
     parameters.extend(
         [("start", end - span + step), ("end", end), ("step", step)]
             .map(|(name, seconds)| (name, seconds.to_string())),
     );
-    let query = Query { name: "a sum of rates", path: "/api/v1/query_range", parameters };
-    queries::ask(client, server.kind, &query).await?;
-    let (began, before_s, mut asks) = (Instant::now(), proc::cpu_s(server.pid())?, 0);
-    while asks < 3 || began.elapsed() < ASK_FOR {
-        queries::ask(client, server.kind, &query).await?;
-        asks += 1;
+    let query = MetricsQuery { name: "sum of rates", path: "/api/v1/query_range", parameters };
+    queries::run_query(client, server.kind, &query).await?;
+    let (started, before_s, mut runs) = (Instant::now(), proc::cpu_s(server.pid())?, 0);
+    while runs < 3 || started.elapsed() < MIN_QUERY_DURATION {
+        queries::run_query(client, server.kind, &query).await?;
+        runs += 1;
     }
-    Ok((proc::cpu_s(server.pid())? - before_s) * 1e9 / (points * f64::from(asks)))
+    Ok((proc::cpu_s(server.pid())? - before_s) * 1e9 / (samples * f64::from(runs)))
 }
 
 /// Writes a few series with timestamps hours after the load, which makes all other series idle immediately.
 /// Then waits for their eviction and measures memory.
-async fn idle(server: &Server, later_ms: i64, empty: u64) -> Result<Idle> {
-    let held = || anyhow::Ok(proc::memory(server.pid())?.anonymous.saturating_sub(empty));
+async fn measure_idle_memory(
+    server: &MetricsServer,
+    later_ms: i64,
+    baseline_bytes: u64,
+) -> Result<IdleMemory> {
+    let used_bytes = || anyhow::Ok(proc::memory(server.pid())?.anonymous.saturating_sub(baseline_bytes));
     let series_in_use = SAMPLES_PER_REQUEST;
-    let (began, before_bytes) = (Instant::now(), held()?);
-    let (mut until, mut series_in_memory) = (IDLE_LIMIT + RELEASE, None);
-    while began.elapsed() < until {
-        Server::write(&server.probe, Wire::V1, hosts_up(later_ms + began.elapsed().as_millis() as i64)?)
-            .await?;
+    let (started, before_bytes) = (Instant::now(), used_bytes()?);
+    let (mut deadline, mut series_in_memory) = (EVICTION_TIMEOUT + MEMORY_RELEASE_DELAY, None);
+    while started.elapsed() < deadline {
+        MetricsServer::write(
+            &server.probe,
+            WriteProtocol::V1,
+            hosts_up_request(later_ms + started.elapsed().as_millis() as i64)?,
+        )
+        .await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        series_in_memory = metric(&server.probe, "tricord_querier_series_in_memory").await?;
-        let cached = metric(&server.probe, "tricord_ingester_cached_label_sets").await?;
+        series_in_memory = fetch_metric(&server.probe, "tricord_querier_series_in_memory").await?;
+        let cached = fetch_metric(&server.probe, "tricord_ingester_cached_label_sets").await?;
         if [series_in_memory, cached]
             .iter()
             .all(|count| count.is_some_and(|count| count <= series_in_use as f64))
         {
-            until = until.min(began.elapsed() + RELEASE);
+            deadline = deadline.min(started.elapsed() + MEMORY_RELEASE_DELAY);
         }
     }
-    Ok(Idle {
+    Ok(IdleMemory {
         before_bytes,
-        after_s: began.elapsed().as_secs_f64(),
-        bytes: held()?,
+        after_s: started.elapsed().as_secs_f64(),
+        bytes: used_bytes()?,
         series_in_use,
         series_in_memory,
     })

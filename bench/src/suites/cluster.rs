@@ -10,67 +10,74 @@ use std::fmt::Write as _;
 use anyhow::{Context, Result, bail};
 use tricord_testkit::LocalCluster;
 
-use self::compare_results::Likeness;
-pub(crate) use self::traffic::Traffic;
-use super::Bench;
-use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
-use crate::load::{Scenario, Wire};
-use crate::queries::{self, Answerer, Timing};
-use crate::report::{median, number};
-use crate::server::{Kind, SETTLE_LIMIT};
-use crate::wait_for_idle::wait_for_quiet;
-use crate::{replication, say};
+use self::compare_results::ResultMatch;
+pub(crate) use self::traffic::QueryTraffic;
+use super::BenchRunner;
+use crate::ingest::{self, AckStats, SCRAPES_PER_BATCH, ScenarioLoad};
+use crate::load::{LoadScenario, WriteProtocol};
+use crate::queries::{self, MetricsQueryTiming, QueryTarget};
+use crate::report::{format_number, median};
+use crate::server::{COMPACTION_TIMEOUT, ServerKind};
+use crate::wait_for_idle::wait_for_idle_machine;
+use crate::{print_progress, replication};
 
-const SCENARIO: Scenario = Scenario::A;
+const SCENARIO: LoadScenario = LoadScenario::A;
 
 /// Runs the part and returns the result tables.
 ///
 /// # Errors
 /// Fails if a server does not start, a request fails, or the cluster and the single process return different
 /// results.
-pub(crate) async fn run(bench: &mut Bench) -> Result<String> {
-    let (start_ms, data) = (bench.start_ms - SCENARIO.span_ms(), bench.dir.join("tricord-cluster"));
-    let (single, _) =
-        ingest::round(Kind::Tricord, &bench.programs, &data, (SCENARIO, Wire::V1), start_ms, true).await?;
-    let cluster = replication::start(&bench.programs.tricord, 3).await?;
-    fill(&cluster, start_ms).await.context("writing to the cluster")?;
-    say("the cluster is written");
+pub(crate) async fn run(bench: &mut BenchRunner) -> Result<String> {
+    let (start_ms, data_dir) = (bench.start_ms - SCENARIO.duration_ms(), bench.dir.join("tricord-cluster"));
+    let (single, _) = ingest::run_round(
+        ServerKind::Tricord,
+        &bench.binaries,
+        &data_dir,
+        (SCENARIO, WriteProtocol::V1),
+        start_ms,
+        true,
+    )
+    .await?;
+    let cluster = replication::start_cluster(&bench.binaries.tricord, 3).await?;
+    fill_cluster(&cluster, start_ms).await.context("cannot write to the cluster")?;
+    print_progress("wrote the scenario to the cluster");
     let pids = cluster.members().map(|member| member.pid).collect();
-    let both = [
-        Answerer::of(&single),
-        Answerer { name: "tricord cluster", kind: Kind::Tricord, client: cluster.proxy()?, pids },
+    let targets = [
+        QueryTarget::from_server(&single),
+        QueryTarget { name: "tricord cluster", kind: ServerKind::Tricord, client: cluster.proxy()?, pids },
     ];
-    let (alone, proxy) = (&both[0].client, &both[1].client);
-    wait_for_quiet().await;
-    let (mut timed, mut moved) = (Vec::new(), Vec::new());
-    for query in queries::of(SCENARIO, start_ms) {
-        let likeness = compare_results::compare(alone, proxy, &query).await?;
-        let timings = queries::by_turns(&both, &query, bench.asks).await?;
-        timings.iter().try_for_each(|timing| bench.note(timing))?;
-        timed.push((timings, likeness));
+    let (single_client, proxy) = (&targets[0].client, &targets[1].client);
+    wait_for_idle_machine().await;
+    let (mut timing_rows, mut traffic_rows) = (Vec::new(), Vec::new());
+    for query in queries::build_queries(SCENARIO, start_ms) {
+        let result_match = compare_results::compare_query(single_client, proxy, &query).await?;
+        let timings = queries::time_interleaved(&targets, &query, bench.query_runs).await?;
+        timings.iter().try_for_each(|timing| bench.record(timing))?;
+        timing_rows.push((timings, result_match));
     }
-    for query in panels::queries(bench.start_ms / 1000) {
-        let likeness = compare_results::compare(alone, proxy, &query).await?;
+    for query in panels::build_queries(bench.start_ms / 1000) {
+        let result_match = compare_results::compare_query(single_client, proxy, &query).await?;
         let traffic = traffic::measure(&cluster, proxy, &query).await?;
-        bench.note(&traffic)?;
-        bench.measured.traffic.push(traffic.clone());
-        moved.push((traffic, likeness));
+        bench.record(&traffic)?;
+        bench.measurements.traffic.push(traffic.clone());
+        traffic_rows.push((traffic, result_match));
     }
     single.stop().await?;
-    let tables = format!("{}\n{}", times(&timed), bytes(&moved));
-    let worst = timed.iter().map(|row| row.1).chain(moved.iter().map(|row| row.1)).max();
-    if worst == Some(Likeness::Different) {
-        bail!("the cluster and the one process answer differently:\n{tables}");
+    let tables = format!("{}\n{}", timing_table(&timing_rows), traffic_table(&traffic_rows));
+    let worst = timing_rows.iter().map(|row| row.1).chain(traffic_rows.iter().map(|row| row.1)).max();
+    if worst == Some(ResultMatch::Different) {
+        bail!("the cluster and the single process returned different results:\n{tables}");
     }
     Ok(tables)
 }
 
 /// Writes the scenario to the cluster, then flushes and compacts it to match the single process.
-async fn fill(cluster: &LocalCluster, start_ms: i64) -> Result<()> {
-    let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?.within(SETTLE_LIMIT));
-    let mut load = Load::new(SCENARIO, Wire::V1, start_ms);
-    while let Some(stretch) = load.next(TICKS_TOGETHER)? {
-        ingest::send_to(&ingester, Wire::V1, stretch, &mut Acked::default()).await?;
+async fn fill_cluster(cluster: &LocalCluster, start_ms: i64) -> Result<()> {
+    let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?.with_timeout(COMPACTION_TIMEOUT));
+    let mut load = ScenarioLoad::new(SCENARIO, WriteProtocol::V1, start_ms);
+    while let Some(batch) = load.next_batch(SCRAPES_PER_BATCH)? {
+        ingest::send_batch_to(&ingester, WriteProtocol::V1, batch, &mut AckStats::default()).await?;
     }
     for path in ["/api/v1/admin/flush", "/api/v1/admin/merge"] {
         proxy.post(path, &[], vec![]).await?.success()?;
@@ -78,46 +85,50 @@ async fn fill(cluster: &LocalCluster, start_ms: i64) -> Result<()> {
     Ok(())
 }
 
-fn times(rows: &[(Vec<Timing>, Likeness)]) -> String {
-    let head = "| query, warm | one process ms | cluster ms | × one process | × its CPU | answers |";
-    let mut out = format!("{head}\n|{}\n", "---|".repeat(6));
-    let (mut walls, mut cpus) = (Vec::new(), Vec::new());
-    let over = |own: Option<f64>, other: Option<f64>| Some(own? / other.filter(|other| *other > 0.0)?);
-    for (timings, likeness) in rows {
+fn timing_table(rows: &[(Vec<MetricsQueryTiming>, ResultMatch)]) -> String {
+    let header = "| query, warm | single process ms | cluster ms | × single process | × single process CPU | \
+         results |";
+    let mut out = format!("{header}\n|{}\n", "---|".repeat(6));
+    let (mut wall_ratios, mut cpu_ratios) = (Vec::new(), Vec::new());
+    let ratio = |value: Option<f64>, baseline: Option<f64>| {
+        Some(value? / baseline.filter(|baseline| *baseline > 0.0)?)
+    };
+    for (timings, result_match) in rows {
         let [single, cluster] = timings.as_slice() else { continue };
-        let [alone, together] = [single, cluster].map(|timing| median(timing.wall_ms.iter().copied()));
-        let (wall, cpu) = (over(together, alone), over(cluster.cpu_ms, single.cpu_ms));
-        walls.extend(wall);
-        cpus.extend(cpu);
-        let figures = [alone, together, wall, cpu].map(number).join(" | ");
-        let _ = writeln!(out, "| {} | {figures} | {} |", single.query, likeness.name());
+        let [single_ms, cluster_ms] = [single, cluster].map(|timing| median(timing.wall_ms.iter().copied()));
+        let (wall, cpu) = (ratio(cluster_ms, single_ms), ratio(cluster.cpu_ms, single.cpu_ms));
+        wall_ratios.extend(wall);
+        cpu_ratios.extend(cpu);
+        let figures = [single_ms, cluster_ms, wall, cpu].map(format_number).join(" | ");
+        let _ = writeln!(out, "| {} | {figures} | {} |", single.query, result_match.name());
     }
     let _ = writeln!(
         out,
         "| median of the ratios | | | {} | {} | |",
-        number(median(walls)),
-        number(median(cpus))
+        format_number(median(wall_ratios)),
+        format_number(median(cpu_ratios))
     );
     out
 }
 
-fn bytes(rows: &[(Traffic, Likeness)]) -> String {
-    let head = "| panel | samples read | partials B | % of raw | both ways B | % of raw | answers |";
-    let mut out = format!("{head}\n|{}\n", "---|".repeat(7));
-    for (of, likeness) in rows {
-        let figures =
-            [Some(of.partial_percent()), of.socket_bytes, of.socket_percent()].map(number).join(" | ");
+fn traffic_table(rows: &[(QueryTraffic, ResultMatch)]) -> String {
+    let header = "| panel | samples read | partials B | % of raw | TCP payload B | % of raw | results |";
+    let mut out = format!("{header}\n|{}\n", "---|".repeat(7));
+    for (traffic, result_match) in rows {
+        let figures = [Some(traffic.partial_percent()), traffic.socket_bytes, traffic.socket_percent()]
+            .map(format_number)
+            .join(" | ");
         let _ = writeln!(
             out,
             "| {} | {} | {} | {figures} | {} |",
-            of.query,
-            of.samples,
-            of.partial_bytes,
-            likeness.name()
+            traffic.query,
+            traffic.samples,
+            traffic.partial_bytes,
+            result_match.name()
         );
     }
-    let partials = number(median(rows.iter().map(|(of, _)| of.partial_percent())));
-    let sockets = number(median(rows.iter().filter_map(|(of, _)| of.socket_percent())));
+    let partials = format_number(median(rows.iter().map(|(traffic, _)| traffic.partial_percent())));
+    let sockets = format_number(median(rows.iter().filter_map(|(traffic, _)| traffic.socket_percent())));
     let _ = writeln!(out, "| median | | | {partials} | | {sockets} | |");
     out
 }

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 
 const MAX_BYTES: usize = 64 << 10;
 /// Integers that tend to overflow lengths and timestamps.
-const BOUNDS: [u64; 12] = [
+const BOUNDARY_INTEGERS: [u64; 12] = [
     0,
     1,
     0x7f,
@@ -24,7 +24,7 @@ const BOUNDS: [u64; 12] = [
     u64::MAX,
 ];
 /// Edge cases for number parsers.
-const NUMBERS: [&str; 9] =
+const EDGE_CASE_NUMBERS: [&str; 9] =
     ["-1", "-9223372036854775808", "1e309", "-0.0", "1e-400", "NaN", "9223372036.999", "0x", "00"];
 
 /// Returns the input with this number. The seeds come first; every later input is a seed after one to five
@@ -60,22 +60,22 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut SmallRng) {
             (start..start, bytes[range].repeat(times))
         }
         4 => {
-            let other = seeds.choose(rng).unwrap();
-            (range, other[random_range(other.len(), rng)].to_vec())
+            let other_seed = seeds.choose(rng).unwrap();
+            (range, other_seed[random_range(other_seed.len(), rng)].to_vec())
         }
         // Replace the next decimal number.
         5 => {
             let start = start + bytes[start..].iter().position(u8::is_ascii_digit).unwrap_or(0);
             let digits = bytes[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
             let number = match rng.random_bool(0.5) {
-                true => BOUNDS.choose(rng).unwrap().to_string(),
-                false => (*NUMBERS.choose(rng).unwrap()).to_owned(),
+                true => BOUNDARY_INTEGERS.choose(rng).unwrap().to_string(),
+                false => (*EDGE_CASE_NUMBERS.choose(rng).unwrap()).to_owned(),
             };
             (start..start + digits, number.into_bytes())
         }
         // Overwrite with a varint or a fixed-width integer.
         _ => {
-            let (number, mut encoded) = (*BOUNDS.choose(rng).unwrap(), Vec::<u8>::new());
+            let (number, mut encoded) = (*BOUNDARY_INTEGERS.choose(rng).unwrap(), Vec::<u8>::new());
             match rng.random_range(0..3_u32) {
                 0 => prost::encoding::encode_varint(number, &mut encoded),
                 1 => encoded.extend(number.to_le_bytes()),

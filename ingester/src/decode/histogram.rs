@@ -1,19 +1,19 @@
 //! Decodes native histograms. Remote write 1.0 and 2.0 use the same message.
 
-use tricord_model::protobuf::{Fields, Wire, WireError, unzigzag};
+use tricord_model::protobuf::{ProtoFields, WireError, WireValue, unzigzag};
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 
-use super::Allowance;
+use super::DecodeBudget;
 use crate::error::Error;
 
 /// Highest schema (finest resolution) that is stored.
-const MAX_SCHEMA: i32 = 8;
+const MAX_STORED_SCHEMA: i32 = 8;
 /// Highest schema that clients may send. It is reduced to the highest stored schema.
-const MAX_SENT_SCHEMA: i32 = 52;
+const MAX_ACCEPTED_SCHEMA: i32 = 52;
 
 /// A decoded native histogram with its timestamps.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Timed {
+pub struct TimestampedHistogram {
     /// The histogram, with absolute bucket counts instead of deltas.
     pub histogram: FloatHistogram,
     /// Milliseconds since the Unix epoch.
@@ -21,24 +21,24 @@ pub struct Timed {
     /// Start timestamp in milliseconds, or 0 if unknown.
     pub start_ms: i64,
     /// Whether the counts were sent as integers. If so, the bucket counts must add up to the total count.
-    integer: bool,
+    is_integer: bool,
 }
 
 /// Decodes a `Histogram` message.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the message is malformed, [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Timed, Error> {
+pub fn decode(bytes: &[u8], budget: &mut DecodeBudget) -> Result<TimestampedHistogram, Error> {
     // A one-byte delta becomes an eight-byte float.
-    allowance.charge(size_of::<FloatHistogram>() + 8 * bytes.len())?;
-    let mut timed = Timed::default();
-    let mut message = Fields(bytes);
+    budget.charge(size_of::<FloatHistogram>() + 8 * bytes.len())?;
+    let mut decoded = TimestampedHistogram::default();
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
-        let histogram = &mut timed.histogram;
+        let histogram = &mut decoded.histogram;
         match number {
             1 => {
                 histogram.count = field.try_varint(number)? as f64;
-                timed.integer = true;
+                decoded.is_integer = true;
             }
             2 => histogram.count = field.try_double(number)?,
             3 => histogram.sum = field.try_double(number)?,
@@ -46,34 +46,34 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Timed, Error> {
             5 => histogram.zero_threshold = field.try_double(number)?,
             6 => histogram.zero_count = field.try_varint(number)? as f64,
             7 => histogram.zero_count = field.try_double(number)?,
-            8 => histogram.negative_spans.push(span(field.try_bytes(number)?)?),
-            9 => deltas(number, field, &mut histogram.negative_buckets)?,
-            10 => doubles(number, field, &mut histogram.negative_buckets)?,
-            11 => histogram.positive_spans.push(span(field.try_bytes(number)?)?),
-            12 => deltas(number, field, &mut histogram.positive_buckets)?,
-            13 => doubles(number, field, &mut histogram.positive_buckets)?,
+            8 => histogram.negative_spans.push(decode_span(field.try_bytes(number)?)?),
+            9 => decode_deltas(number, field, &mut histogram.negative_buckets)?,
+            10 => decode_doubles(number, field, &mut histogram.negative_buckets)?,
+            11 => histogram.positive_spans.push(decode_span(field.try_bytes(number)?)?),
+            12 => decode_deltas(number, field, &mut histogram.positive_buckets)?,
+            13 => decode_doubles(number, field, &mut histogram.positive_buckets)?,
             14 => {
                 histogram.counter_reset_hint = CounterResetHint::from_number(field.try_varint(number)? as u8)
             }
-            15 => timed.t_ms = field.try_varint(number)? as i64,
-            16 => doubles(number, field, &mut histogram.custom_values)?,
-            17 => timed.start_ms = field.try_varint(number)? as i64,
+            15 => decoded.t_ms = field.try_varint(number)? as i64,
+            16 => decode_doubles(number, field, &mut histogram.custom_values)?,
+            17 => decoded.start_ms = field.try_varint(number)? as i64,
             _ => {}
         }
     }
-    timed.coarsen();
-    Ok(timed)
+    decoded.reduce_resolution();
+    Ok(decoded)
 }
 
-impl Timed {
+impl TimestampedHistogram {
     /// Merges buckets if the schema is higher than [`MAX_STORED_SCHEMA`].
-    fn coarsen(&mut self) {
+    fn reduce_resolution(&mut self) {
         let histogram = &mut self.histogram;
-        if (MAX_SCHEMA + 1..=MAX_SENT_SCHEMA).contains(&histogram.schema) {
-            let halvings = (histogram.schema - MAX_SCHEMA) as u32;
-            merge(&mut histogram.positive_spans, &mut histogram.positive_buckets, halvings);
-            merge(&mut histogram.negative_spans, &mut histogram.negative_buckets, halvings);
-            histogram.schema = MAX_SCHEMA;
+        if (MAX_STORED_SCHEMA + 1..=MAX_ACCEPTED_SCHEMA).contains(&histogram.schema) {
+            let halvings = (histogram.schema - MAX_STORED_SCHEMA) as u32;
+            merge_buckets(&mut histogram.positive_spans, &mut histogram.positive_buckets, halvings);
+            merge_buckets(&mut histogram.negative_spans, &mut histogram.negative_buckets, halvings);
+            histogram.schema = MAX_STORED_SCHEMA;
         }
     }
 
@@ -81,31 +81,34 @@ impl Timed {
     ///
     /// # Errors
     /// A human-readable rejection reason.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), String> {
         let histogram = &self.histogram;
         if is_stale(histogram.sum) {
             return Ok(());
         }
         histogram.validate().map_err(|error| error.to_string())?;
-        if !self.integer {
+        if !self.is_integer {
             return Ok(());
         }
         let buckets = histogram.positive_buckets.iter().chain(&histogram.negative_buckets);
         let observed = buckets.sum::<f64>() + histogram.zero_count;
         // NaN observations are included in the count but not in any bucket.
-        let fits =
+        let is_consistent =
             if histogram.sum.is_nan() { observed <= histogram.count } else { observed == histogram.count };
-        if fits {
+        if is_consistent {
             Ok(())
         } else {
-            Err(format!("histogram buckets hold {observed} observations, its count says {}", histogram.count))
+            Err(format!(
+                "histogram buckets contain {observed} observations, but its count is {}",
+                histogram.count
+            ))
         }
     }
 }
 
-fn span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
+fn decode_span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
     let mut span = BucketSpan::default();
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => span.offset = field.try_zigzag(number)? as i32,
@@ -118,47 +121,47 @@ fn span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
 
 /// Merges pairs of adjacent buckets, `halvings` times. If the spans do not match the buckets, changes
 /// nothing, so that [`TimestampedHistogram::validate`] reports the mismatch.
-fn merge(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
+fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
     if spans.iter().map(|span| u64::from(span.length)).sum::<u64>() != buckets.len() as u64 {
         return;
     }
-    let (mut merged, mut populations): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
-    let mut given = buckets.iter();
+    let (mut merged, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
+    let mut source_buckets = buckets.iter();
     // The next bucket index in the input and in the output.
-    let (mut index, mut end) = (0i64, 0i64);
+    let (mut index, mut merged_end) = (0i64, 0i64);
     for span in spans.iter() {
         index += i64::from(span.offset);
-        for population in given.by_ref().take(span.length as usize) {
-            let at = ((index - 1) >> halvings) + 1;
+        for count in source_buckets.by_ref().take(span.length as usize) {
+            let merged_index = ((index - 1) >> halvings) + 1;
             index += 1;
-            match (merged.last_mut(), populations.last_mut()) {
-                (Some(_), Some(last)) if at == end - 1 => {
-                    *last += population;
+            match (merged.last_mut(), counts.last_mut()) {
+                (Some(_), Some(last)) if merged_index == merged_end - 1 => {
+                    *last += count;
                     continue;
                 }
-                (Some(span), _) if at == end => span.length += 1,
-                _ => merged.push(BucketSpan { offset: (at - end) as i32, length: 1 }),
+                (Some(span), _) if merged_index == merged_end => span.length += 1,
+                _ => merged.push(BucketSpan { offset: (merged_index - merged_end) as i32, length: 1 }),
             }
-            populations.push(*population);
-            end = at + 1;
+            counts.push(*count);
+            merged_end = merged_index + 1;
         }
     }
-    (*spans, *buckets) = (merged, populations);
+    (*spans, *buckets) = (merged, counts);
 }
 
 /// Decodes packed or unpacked bucket deltas and appends them to `out` as absolute counts.
-fn deltas(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+fn decode_deltas(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     // A float represents integer counts exactly up to 2^53, so the running total can be restored from the
     // last element.
-    let mut population = out.last().map_or(0, |last| *last as i64);
+    let mut count = out.last().map_or(0, |last| *last as i64);
     let mut push = |delta: i64| {
-        population = population.wrapping_add(delta);
-        out.push(population as f64);
+        count = count.wrapping_add(delta);
+        out.push(count as f64);
     };
     match field {
-        Wire::Varint(value) => push(unzigzag(value)),
-        Wire::Bytes(packed) => {
-            let mut packed = Fields(packed);
+        WireValue::Varint(value) => push(unzigzag(value)),
+        WireValue::Bytes(packed) => {
+            let mut packed = ProtoFields(packed);
             while !packed.is_empty() {
                 push(unzigzag(packed.varint()?));
             }
@@ -168,11 +171,11 @@ fn deltas(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireEr
     Ok(())
 }
 
-fn doubles(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+fn decode_doubles(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     match field {
-        Wire::Fixed64(bits) => out.push(f64::from_bits(bits)),
-        Wire::Bytes(packed) => {
-            let mut packed = Fields(packed);
+        WireValue::Fixed64(bits) => out.push(f64::from_bits(bits)),
+        WireValue::Bytes(packed) => {
+            let mut packed = ProtoFields(packed);
             while !packed.is_empty() {
                 out.push(f64::from_bits(packed.fixed64()?));
             }

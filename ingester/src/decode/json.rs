@@ -10,10 +10,10 @@ const MAX_DEPTH: u32 = 128;
 
 /// A JSON syntax error with its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} at byte {at}")]
+#[error("{message} at byte {offset}")]
 pub(crate) struct JsonError {
-    what: &'static str,
-    at: usize,
+    message: &'static str,
+    offset: usize,
 }
 
 impl From<JsonError> for Error {
@@ -24,44 +24,44 @@ impl From<JsonError> for Error {
 
 /// A cursor over a JSON document.
 #[derive(Clone, Copy)]
-pub(crate) struct Json<'a> {
+pub(crate) struct JsonReader<'a> {
     text: &'a str,
-    at: usize,
+    offset: usize,
 }
 
 /// A scalar value, or the start of an object or array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Value<'a> {
+pub(crate) enum JsonToken<'a> {
     Null,
     Bool(bool),
     /// The number's source text.
     Number(&'a str),
-    Text(Quoted<'a>),
+    String(RawString<'a>),
     /// Start of an array. Iterate with [`JsonReader::next_element`].
-    List,
+    Array,
     /// Start of an object. Iterate with [`JsonReader::next_member`].
     Object,
 }
 
 /// The contents of a JSON string, with escape sequences not yet decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Quoted<'a> {
+pub(crate) struct RawString<'a> {
     raw: &'a str,
     has_escapes: bool,
 }
 
-impl<'a> Quoted<'a> {
+impl<'a> RawString<'a> {
     /// Returns the string if it contains no escape sequences.
-    pub(crate) fn plain(self) -> Option<&'a str> {
+    pub(crate) fn as_unescaped(self) -> Option<&'a str> {
         (!self.has_escapes).then_some(self.raw)
     }
 
     /// Returns the unescaped string. Allocates only if it contains escape sequences.
-    pub(crate) fn text(self) -> Cow<'a, str> {
-        self.plain().map_or_else(
+    pub(crate) fn unescape(self) -> Cow<'a, str> {
+        self.as_unescaped().map_or_else(
             || {
                 let mut out = String::with_capacity(self.raw.len());
-                self.push_to(&mut out);
+                self.unescape_into(&mut out);
                 Cow::Owned(out)
             },
             Cow::Borrowed,
@@ -70,11 +70,11 @@ impl<'a> Quoted<'a> {
 
     /// Appends the unescaped string to `out`. An unknown escape yields the character after the backslash, and
     /// a lone surrogate becomes U+FFFD.
-    pub(crate) fn push_to(self, out: &mut String) {
+    pub(crate) fn unescape_into(self, out: &mut String) {
         let mut rest = self.raw;
-        while let Some(at) = memchr::memchr(b'\\', rest.as_bytes()) {
-            out.push_str(&rest[..at]);
-            rest = &rest[at + 1..];
+        while let Some(offset) = memchr::memchr(b'\\', rest.as_bytes()) {
+            out.push_str(&rest[..offset]);
+            rest = &rest[offset + 1..];
             let Some(escape) = rest.chars().next() else { return };
             rest = &rest[escape.len_utf8()..];
             match escape {
@@ -83,7 +83,7 @@ impl<'a> Quoted<'a> {
                 'r' => out.push('\r'),
                 'b' => out.push('\u{8}'),
                 'f' => out.push('\u{c}'),
-                'u' => rest = unicode(rest, out),
+                'u' => rest = push_unicode_escape(rest, out),
                 other => out.push(other),
             }
         }
@@ -92,22 +92,22 @@ impl<'a> Quoted<'a> {
 }
 
 /// Decodes the hex digits that follow `\u`, appends the character to `out` and returns the remaining input.
-fn unicode<'a>(text: &'a str, out: &mut String) -> &'a str {
-    let four = |text: &str| text.get(..4).and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    let Some(unit) = four(text) else {
+fn push_unicode_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
+    let parse_hex4 = |text: &str| text.get(..4).and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    let Some(code_unit) = parse_hex4(text) else {
         out.push(char::REPLACEMENT_CHARACTER);
         return text;
     };
     let rest = &text[4..];
-    if (0xd800..0xdc00).contains(&unit)
+    if (0xd800..0xdc00).contains(&code_unit)
         && let Some(low) =
-            rest.strip_prefix("\\u").and_then(four).filter(|low| (0xdc00..0xe000).contains(low))
+            rest.strip_prefix("\\u").and_then(parse_hex4).filter(|low| (0xdc00..0xe000).contains(low))
     {
-        let both = 0x10000 + ((unit - 0xd800) << 10) + (low - 0xdc00);
-        out.push(char::from_u32(both).unwrap_or(char::REPLACEMENT_CHARACTER));
+        let code_point = 0x10000 + ((code_unit - 0xd800) << 10) + (low - 0xdc00);
+        out.push(char::from_u32(code_point).unwrap_or(char::REPLACEMENT_CHARACTER));
         return &rest[6..];
     }
-    out.push(char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER));
+    out.push(char::from_u32(code_unit).unwrap_or(char::REPLACEMENT_CHARACTER));
     rest
 }
 
@@ -115,169 +115,171 @@ fn unicode<'a>(text: &'a str, out: &mut String) -> &'a str {
 /// for a string that was cut inside a character. They are valid JSON, but `serde_json` rejects them. Byte
 /// offsets do not change.
 pub(crate) fn replace_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
-    let code_unit = |json: &str, at: usize| {
-        let digits = json.get(at..at + 6)?.strip_prefix("\\u")?;
+    let code_unit = |json: &str, offset: usize| {
+        let digits = json.get(offset..offset + 6)?.strip_prefix("\\u")?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let mut at = 0;
-    while let Some(found) = json.as_bytes().get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {
-        at += found;
-        match (code_unit(&json, at), code_unit(&json, at + 6)) {
-            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
+    let mut offset = 0;
+    while let Some(found) = json.as_bytes().get(offset..).and_then(|rest| memchr::memchr(b'\\', rest)) {
+        offset += found;
+        match (code_unit(&json, offset), code_unit(&json, offset + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => offset += 12,
             (Some(0xd800..=0xdfff), _) => {
-                json.to_mut().replace_range(at + 2..at + 6, "fffd");
-                at += 6;
+                json.to_mut().replace_range(offset + 2..offset + 6, "fffd");
+                offset += 6;
             }
-            _ => at += 2,
+            _ => offset += 2,
         }
     }
     json
 }
 
-impl<'a> Json<'a> {
+impl<'a> JsonReader<'a> {
     /// Creates a reader at the start of `text`, after any byte order mark.
     pub(crate) fn new(text: &'a str) -> Self {
-        Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 }
+        Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), offset: 0 }
     }
 
-    fn wrong<T>(&self, what: &'static str) -> Result<T, JsonError> {
-        Err(JsonError { what, at: self.at })
+    fn syntax_error<T>(&self, message: &'static str) -> Result<T, JsonError> {
+        Err(JsonError { message, offset: self.offset })
     }
 
     /// Skips whitespace and returns the next byte without consuming it.
     #[inline]
     fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
-        while let Some(byte) = bytes.get(self.at) {
+        while let Some(byte) = bytes.get(self.offset) {
             if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
                 return Some(*byte);
             }
-            self.at += 1;
+            self.offset += 1;
         }
         None
     }
 
     /// Reads a scalar value, or the start of an object or array.
-    pub(crate) fn value(&mut self) -> Result<Value<'a>, JsonError> {
+    pub(crate) fn next_token(&mut self) -> Result<JsonToken<'a>, JsonError> {
         match self.peek() {
-            Some(b'"') => self.quoted().map(Value::Text),
+            Some(b'"') => self.read_string().map(JsonToken::String),
             Some(b'{') => {
-                self.at += 1;
-                Ok(Value::Object)
+                self.offset += 1;
+                Ok(JsonToken::Object)
             }
             Some(b'[') => {
-                self.at += 1;
-                Ok(Value::List)
+                self.offset += 1;
+                Ok(JsonToken::Array)
             }
-            Some(b'-' | b'0'..=b'9') => self.number(),
-            Some(b't') => self.word("true", Value::Bool(true)),
-            Some(b'f') => self.word("false", Value::Bool(false)),
-            Some(b'n') => self.word("null", Value::Null),
-            Some(_) => self.wrong("unexpected character"),
-            None => self.wrong("unexpected end"),
+            Some(b'-' | b'0'..=b'9') => self.read_number(),
+            Some(b't') => self.read_literal("true", JsonToken::Bool(true)),
+            Some(b'f') => self.read_literal("false", JsonToken::Bool(false)),
+            Some(b'n') => self.read_literal("null", JsonToken::Null),
+            Some(_) => self.syntax_error("unexpected character"),
+            None => self.syntax_error("unexpected end of input"),
         }
     }
 
-    fn word(&mut self, word: &str, value: Value<'a>) -> Result<Value<'a>, JsonError> {
-        if !self.text[self.at..].starts_with(word) {
-            return self.wrong("unknown word");
+    fn read_literal(&mut self, literal: &str, value: JsonToken<'a>) -> Result<JsonToken<'a>, JsonError> {
+        if !self.text[self.offset..].starts_with(literal) {
+            return self.syntax_error("invalid literal");
         }
-        self.at += word.len();
+        self.offset += literal.len();
         Ok(value)
     }
 
-    fn number(&mut self) -> Result<Value<'a>, JsonError> {
-        let rest = &self.text[self.at..];
-        let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
-        let number = &rest[..rest.bytes().position(|byte| !is_part(&byte)).unwrap_or(rest.len())];
+    fn read_number(&mut self) -> Result<JsonToken<'a>, JsonError> {
+        let rest = &self.text[self.offset..];
+        let is_number_byte = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+        let number = &rest[..rest.bytes().position(|byte| !is_number_byte(&byte)).unwrap_or(rest.len())];
         // Rust also parses numbers that JSON forbids, such as "1." and "01". Accepting them is harmless.
         if number.len() > 1 && number.parse::<f64>().is_err() || number == "-" {
-            return self.wrong("malformed number");
+            return self.syntax_error("malformed number");
         }
-        self.at += number.len();
-        Ok(Value::Number(number))
+        self.offset += number.len();
+        Ok(JsonToken::Number(number))
     }
 
-    fn quoted(&mut self) -> Result<Quoted<'a>, JsonError> {
-        let (bytes, start) = (self.text.as_bytes(), self.at + 1);
-        let (mut at, mut has_escapes) = (start, false);
+    fn read_string(&mut self) -> Result<RawString<'a>, JsonError> {
+        let (bytes, start) = (self.text.as_bytes(), self.offset + 1);
+        let (mut offset, mut has_escapes) = (start, false);
         loop {
-            let Some(found) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
-                return self.wrong("text without an end");
+            let Some(found) = bytes.get(offset..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
+                return self.syntax_error("unterminated string");
             };
-            at += found;
-            if bytes[at] == b'"' {
-                self.at = at + 1;
-                return Ok(Quoted { raw: &self.text[start..at], has_escapes });
+            offset += found;
+            if bytes[offset] == b'"' {
+                self.offset = offset + 1;
+                return Ok(RawString { raw: &self.text[start..offset], has_escapes });
             }
             has_escapes = true;
-            at += 2;
+            offset += 2;
         }
     }
 
     /// Reads the next key of the current object, or returns `None` at the end of the object. The caller must
     /// then read the value. Initialize `is_first` to true; this method clears it.
-    pub(crate) fn member(&mut self, is_first: &mut bool) -> Result<Option<Quoted<'a>>, JsonError> {
-        if !self.goes_on(b'}', is_first)? {
+    pub(crate) fn next_member(&mut self, is_first: &mut bool) -> Result<Option<RawString<'a>>, JsonError> {
+        if !self.has_next(b'}', is_first)? {
             return Ok(None);
         }
         if self.peek() != Some(b'"') {
-            return self.wrong("a name is expected");
+            return self.syntax_error("expected an object key");
         }
-        let name = self.quoted()?;
+        let name = self.read_string()?;
         if self.peek() != Some(b':') {
-            return self.wrong("a colon is expected");
+            return self.syntax_error("expected a colon");
         }
-        self.at += 1;
+        self.offset += 1;
         Ok(Some(name))
     }
 
     /// Returns whether the current array has another element, which the caller must then read.
-    pub(crate) fn element(&mut self, is_first: &mut bool) -> Result<bool, JsonError> {
-        self.goes_on(b']', is_first)
+    pub(crate) fn next_element(&mut self, is_first: &mut bool) -> Result<bool, JsonError> {
+        self.has_next(b']', is_first)
     }
 
-    fn goes_on(&mut self, end: u8, is_first: &mut bool) -> Result<bool, JsonError> {
+    fn has_next(&mut self, closing_byte: u8, is_first: &mut bool) -> Result<bool, JsonError> {
         let is_first = std::mem::replace(is_first, false);
         match self.peek() {
-            Some(byte) if byte == end => {
-                self.at += 1;
+            Some(byte) if byte == closing_byte => {
+                self.offset += 1;
                 Ok(false)
             }
             Some(b',') if !is_first => {
-                self.at += 1;
+                self.offset += 1;
                 // JSON does not allow a trailing comma.
                 match self.peek() {
-                    Some(byte) if byte == end => self.wrong("a comma before the end"),
+                    Some(byte) if byte == closing_byte => self.syntax_error("trailing comma"),
                     _ => Ok(true),
                 }
             }
             Some(_) if is_first => Ok(true),
-            Some(_) => self.wrong("a comma is expected"),
-            None => self.wrong("unexpected end"),
+            Some(_) => self.syntax_error("expected a comma"),
+            None => self.syntax_error("unexpected end of input"),
         }
     }
 
     /// Skips a value and returns its source text.
-    pub(crate) fn skip(&mut self) -> Result<&'a str, JsonError> {
+    pub(crate) fn skip_value(&mut self) -> Result<&'a str, JsonError> {
         self.peek();
-        let start = self.at;
-        self.skip_to(MAX_DEPTH)?;
-        Ok(&self.text[start..self.at])
+        let start = self.offset;
+        self.skip_nested(MAX_DEPTH)?;
+        Ok(&self.text[start..self.offset])
     }
 
-    fn skip_to(&mut self, depth: u32) -> Result<(), JsonError> {
-        let Some(deeper) = depth.checked_sub(1) else { return self.wrong("nested too deep") };
+    fn skip_nested(&mut self, depth: u32) -> Result<(), JsonError> {
+        let Some(remaining_depth) = depth.checked_sub(1) else {
+            return self.syntax_error("nested too deeply");
+        };
         let mut is_first = true;
-        match self.value()? {
-            Value::Object => {
-                while self.member(&mut is_first)?.is_some() {
-                    self.skip_to(deeper)?;
+        match self.next_token()? {
+            JsonToken::Object => {
+                while self.next_member(&mut is_first)?.is_some() {
+                    self.skip_nested(remaining_depth)?;
                 }
             }
-            Value::List => {
-                while self.element(&mut is_first)? {
-                    self.skip_to(deeper)?;
+            JsonToken::Array => {
+                while self.next_element(&mut is_first)? {
+                    self.skip_nested(remaining_depth)?;
                 }
             }
             _ => {}
@@ -286,25 +288,25 @@ impl<'a> Json<'a> {
     }
 
     /// Fails if anything other than whitespace remains.
-    pub(crate) fn end(&mut self) -> Result<(), JsonError> {
-        if self.peek().is_some() { self.wrong("something stands behind the end") } else { Ok(()) }
+    pub(crate) fn expect_end(&mut self) -> Result<(), JsonError> {
+        if self.peek().is_some() { self.syntax_error("trailing characters") } else { Ok(()) }
     }
 }
 
 /// Appends `text` to `out` as a JSON string.
-pub(crate) fn quote(text: &str, out: &mut String) {
+pub(crate) fn push_quoted(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
-    while let Some(at) = rest.bytes().position(|byte| byte < 0x20 || byte == b'"' || byte == b'\\') {
-        out.push_str(&rest[..at]);
-        match rest.as_bytes()[at] {
+    while let Some(offset) = rest.bytes().position(|byte| byte < 0x20 || byte == b'"' || byte == b'\\') {
+        out.push_str(&rest[..offset]);
+        match rest.as_bytes()[offset] {
             b'\n' => out.push_str("\\n"),
             b'\t' => out.push_str("\\t"),
             b'\r' => out.push_str("\\r"),
             byte @ (b'"' | b'\\') => out.extend(['\\', char::from(byte)]),
             byte => out.push_str(&format!("\\u{byte:04x}")),
         }
-        rest = &rest[at + 1..];
+        rest = &rest[offset + 1..];
     }
     out.push_str(rest);
     out.push('"');
@@ -312,12 +314,12 @@ pub(crate) fn quote(text: &str, out: &mut String) {
 
 /// Formats a float as JavaScript does.
 pub(crate) fn format_float(value: f64) -> String {
-    let size = value.abs();
+    let magnitude = value.abs();
     if value.is_infinite() {
         if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned()
-    } else if size >= 1e21 {
+    } else if magnitude >= 1e21 {
         format!("{value:e}").replace('e', "e+")
-    } else if size != 0.0 && size < 1e-6 {
+    } else if magnitude != 0.0 && magnitude < 1e-6 {
         format!("{value:e}")
     } else {
         value.to_string()
@@ -330,24 +332,24 @@ mod tests {
 
     use super::*;
 
-    fn build(json: &mut Json<'_>) -> Result<serde_json::Value, JsonError> {
+    fn to_serde_value(json: &mut JsonReader<'_>) -> Result<serde_json::Value, JsonError> {
         let mut is_first = true;
-        Ok(match json.value()? {
-            Value::Null => serde_json::Value::Null,
-            Value::Bool(value) => value.into(),
-            Value::Number(number) => serde_json::from_str(number).unwrap_or_default(),
-            Value::Text(text) => text.text().into(),
-            Value::List => {
+        Ok(match json.next_token()? {
+            JsonToken::Null => serde_json::Value::Null,
+            JsonToken::Bool(value) => value.into(),
+            JsonToken::Number(number) => serde_json::from_str(number).unwrap_or_default(),
+            JsonToken::String(text) => text.unescape().into(),
+            JsonToken::Array => {
                 let mut list = Vec::new();
-                while json.element(&mut is_first)? {
-                    list.push(build(json)?);
+                while json.next_element(&mut is_first)? {
+                    list.push(to_serde_value(json)?);
                 }
                 list.into()
             }
-            Value::Object => {
+            JsonToken::Object => {
                 let mut map = serde_json::Map::new();
-                while let Some(name) = json.member(&mut is_first)? {
-                    map.insert(name.text().into_owned(), build(json)?);
+                while let Some(name) = json.next_member(&mut is_first)? {
+                    map.insert(name.unescape().into_owned(), to_serde_value(json)?);
                 }
                 map.into()
             }
@@ -372,39 +374,41 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_reads_what_others_write(value in any_json(), cut: prop::sample::Index, is_pretty: bool) {
+        fn parses_serde_json_output(value in any_json(), cut: prop::sample::Index, is_pretty: bool) {
             let text = if is_pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) };
             let text = text.unwrap();
-            let mut json = Json::new(&text);
-            prop_assert_eq!(build(&mut json), Ok(value));
-            prop_assert_eq!(json.end(), Ok(()));
-            prop_assert_eq!(Json::new(&text).skip(), Ok(&*text));
+            let mut json = JsonReader::new(&text);
+            prop_assert_eq!(to_serde_value(&mut json), Ok(value));
+            prop_assert_eq!(json.expect_end(), Ok(()));
+            prop_assert_eq!(JsonReader::new(&text).skip_value(), Ok(&*text));
             // A truncated document never parses, unless it is a number.
             let end = cut.index(text.len());
             if text.is_char_boundary(end) && !text.starts_with(|c: char| c == '-' || c.is_ascii_digit()) {
-                prop_assert!(Json::new(&text[..end]).skip().is_err());
+                prop_assert!(JsonReader::new(&text[..end]).skip_value().is_err());
             }
         }
 
         #[test]
-        fn quoted_text_comes_back(text in ".{0,40}") {
+        fn quoted_strings_round_trip(text in ".{0,40}") {
             let mut out = String::new();
-            quote(&text, &mut out);
+            push_quoted(&text, &mut out);
             prop_assert_eq!(serde_json::from_str::<String>(&out).unwrap(), text);
         }
 
         #[test]
-        fn garbage_is_no_panic(text in "[\\[\\]{}\",:0-9a-e\\\\u.\u{e9}-]{0,30}") {
-            let _ = build(&mut Json::new(&text).clone()).is_err();
-            let _ = Json::new(&text).skip();
+        fn garbage_does_not_panic(text in "[\\[\\]{}\",:0-9a-e\\\\u.\u{e9}-]{0,30}") {
+            let _ = to_serde_value(&mut JsonReader::new(&text).clone()).is_err();
+            let _ = JsonReader::new(&text).skip_value();
         }
     }
 
     #[test]
-    fn escapes_are_undone() {
+    fn unescapes_strings() {
         let text = r#""a\"\\\/\n\u00e9\ud83d\ude00\ud83dx\q""#;
-        let Ok(Value::Text(quoted)) = Json::new(text).value() else { panic!("no text") };
-        assert_eq!(quoted.text(), "a\"\\/\né😀\u{fffd}xq");
+        let Ok(JsonToken::String(quoted)) = JsonReader::new(text).next_token() else {
+            panic!("expected a string")
+        };
+        assert_eq!(quoted.unescape(), "a\"\\/\né😀\u{fffd}xq");
     }
 
     #[test]
@@ -422,15 +426,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused() {
+    fn rejects_invalid_json() {
         for text in
             ["", "not", "nul", "{a:1}", "{\"a\" 1}", "[1 2]", "[1,]", "[,1]", "-", "1e", "\"a", "\"a\\"]
         {
-            assert!(Json::new(text).skip().is_err(), "{text}");
+            assert!(JsonReader::new(text).skip_value().is_err(), "{text}");
         }
-        assert!(Json::new(&"[".repeat(1_000_000)).skip().is_err());
-        let mut two = Json::new("{} {}");
-        two.skip().unwrap();
-        assert!(two.end().is_err());
+        assert!(JsonReader::new(&"[".repeat(1_000_000)).skip_value().is_err());
+        let mut two_documents = JsonReader::new("{} {}");
+        two_documents.skip_value().unwrap();
+        assert!(two_documents.expect_end().is_err());
     }
 }

@@ -6,33 +6,35 @@ use tricord_model::{Labels, METRIC_NAME};
 ///
 /// # Errors
 /// A human-readable reason if a label name is empty or duplicated, or if the metric name is missing.
-pub fn sort_series(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
-    sort(pairs)?;
+pub fn normalize_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
+    normalize_labels(pairs)?;
     if pairs.iter().any(|(name, _)| *name == METRIC_NAME) {
         return Ok(());
     }
-    Err(format!("series {} has no metric name ({METRIC_NAME})", shown(pairs)))
+    Err(format!("series {} has no metric name ({METRIC_NAME})", display_labels(pairs)))
 }
 
 /// Like [`normalize_series_labels`], for labels that need no metric name, such as exemplar labels.
 ///
 /// # Errors
 /// A human-readable reason if a label name is empty or duplicated.
-pub fn sort(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
+pub fn normalize_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     // Most clients send sorted labels. A strict order also rules out duplicates.
-    let ascends = pairs.is_sorted_by(|a, b| precedes(a.0, b.0));
-    if !ascends {
+    let is_strictly_sorted = pairs.is_sorted_by(|a, b| precedes(a.0, b.0));
+    if !is_strictly_sorted {
         pairs.sort_unstable();
     }
     if pairs.first().is_some_and(|(name, _)| name.is_empty()) {
-        return Err(format!("label with an empty name and the value {:?}", short(pairs[0].1)));
+        return Err(format!("label with value {:?} has an empty name", truncate_for_message(pairs[0].1)));
     }
-    if let Some(twice) = pairs.windows(2).filter(|_| !ascends).find(|two| two[0].0 == two[1].0) {
+    if let Some(duplicate) =
+        pairs.windows(2).filter(|_| !is_strictly_sorted).find(|window| window[0].0 == window[1].0)
+    {
         let metric = pairs.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
         return Err(format!(
-            "label {:?} is given twice in a series of {:?}",
-            short(twice[0].0),
-            short(metric)
+            "duplicate label {:?} in a series of metric {:?}",
+            truncate_for_message(duplicate[0].0),
+            truncate_for_message(metric)
         ));
     }
     if pairs.iter().any(|(_, value)| value.is_empty()) {
@@ -54,31 +56,31 @@ fn precedes(a: &str, b: &str) -> bool {
 ///
 /// # Errors
 /// Same as [`normalize_series_labels`].
-pub fn series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
-    sort_series(pairs)?;
-    finish(pairs)
+pub fn build_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
+    normalize_series_labels(pairs)?;
+    labels_from_sorted(pairs)
 }
 
 /// Normalizes labels that need no metric name and returns them as a label set.
 ///
 /// # Errors
 /// Same as [`normalize_labels`].
-pub fn plain_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
-    sort(pairs)?;
-    finish(pairs)
+pub fn build_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
+    normalize_labels(pairs)?;
+    labels_from_sorted(pairs)
 }
 
-fn finish(pairs: &[(&str, &str)]) -> Result<Labels, String> {
+fn labels_from_sorted(pairs: &[(&str, &str)]) -> Result<Labels, String> {
     Labels::from_ascending(pairs).ok_or_else(|| "labels are not sorted".to_owned())
 }
 
 /// Returns the pairs as a label set for use in messages.
-pub(crate) fn shown(pairs: &[(&str, &str)]) -> Labels {
+pub(crate) fn display_labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied())
 }
 
 /// Returns the first 80 characters of `text`, for quoting client input in messages.
-pub(crate) fn short(text: &str) -> &str {
+pub(crate) fn truncate_for_message(text: &str) -> &str {
     match text.char_indices().nth(80) {
         Some((end, _)) => &text[..end],
         None => text,
@@ -91,15 +93,15 @@ mod tests {
 
     #[track_caller]
     fn check(pairs: &[(&str, &str)], expected: Result<&[(&str, &str)], &str>) {
-        let result = series_labels(&mut pairs.to_vec());
+        let result = build_series_labels(&mut pairs.to_vec());
         match expected {
             Ok(expected) => assert_eq!(result, Ok(Labels::from_pairs(expected.iter().copied()))),
-            Err(part) => assert!(result.clone().is_err_and(|e| e.contains(part)), "{result:?}"),
+            Err(reason) => assert!(result.clone().is_err_and(|e| e.contains(reason)), "{result:?}"),
         }
     }
 
     #[test]
-    fn unsorted_labels_are_sorted_and_broken_ones_named() {
+    fn sorts_labels_and_reports_invalid_ones() {
         check(
             &[("b", "2"), ("__name__", "up"), ("a", "1")],
             Ok(&[("__name__", "up"), ("a", "1"), ("b", "2")]),
@@ -109,7 +111,7 @@ mod tests {
         check(&[("__name__", "")], Err("no metric name"));
         check(
             &[("__name__", "up"), ("a", "1"), ("a", "2")],
-            Err("\"a\" is given twice in a series of \"up\""),
+            Err("duplicate label \"a\" in a series of metric \"up\""),
         );
         check(&[("__name__", "up"), ("", "1")], Err("empty name"));
     }

@@ -16,19 +16,19 @@ mod time;
 
 use tricord_model::LogRow;
 
-use super::labels::short;
-use super::{Allowance, Rejected};
+use super::labels::truncate_for_message;
+use super::{DecodeBudget, Rejections};
 use crate::error::Error;
 
-pub(crate) use fields::{Fields, Text};
+pub(crate) use fields::{FieldText, RecordFields};
 
 /// Parses a UTC offset such as `+01:00` into seconds east of UTC.
-pub(crate) fn offset_seconds(zone: &str) -> Option<i64> {
-    time::offset_seconds(zone)
+pub(crate) fn parse_utc_offset(zone: &str) -> Option<i64> {
+    time::parse_utc_offset(zone)
 }
 
 /// Labels from which a missing `service_name` is derived, in order of precedence.
-const SERVICE_NAMES: [&str; 15] = [
+const SERVICE_NAME_FALLBACKS: [&str; 15] = [
     "service",
     "app",
     "application",
@@ -49,34 +49,34 @@ const SERVICE_NAMES: [&str; 15] = [
 pub(crate) const SERVICE_NAME: &str = "service_name";
 /// The `service_name` of a stream that has none of the fallback labels.
 pub(crate) const UNKNOWN_SERVICE: &str = "unknown_service";
-pub(crate) const LEVEL: &str = tricord_model::logs::DETECTED_LEVEL;
+pub(crate) const LEVEL_FIELD: &str = tricord_model::logs::DETECTED_LEVEL;
 /// Size of a record in a batch, excluding its line and fields.
-const RECORD_BYTES: usize = 32;
+const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Labels and metadata are charged at their size divided by this value. Thousands of records may share them,
 /// in which case they are compared and hashed for each record but stored only once.
-const PAIRS_SHARE: usize = 8;
+const FIELD_COST_DIVISOR: usize = 8;
 /// Bytes of records after which the estimated charge is compared with the memory that the sink really uses.
 const SINK_CHECK_INTERVAL_BYTES: usize = 4 << 20;
 /// Suffix, followed by a number, that distinguishes the values of fields with the same name.
 const DUPLICATE_SUFFIX: &str = "_dup";
 
 /// Name and value pairs of labels or metadata.
-pub(crate) type Pairs<'a> = Vec<(&'a str, &'a str)>;
+pub(crate) type LabelPairs<'a> = Vec<(&'a str, &'a str)>;
 
 /// Clears `pairs` and returns its allocation for reuse with a different lifetime.
-pub(crate) fn recycled<'b>(mut pairs: Pairs<'_>) -> Pairs<'b> {
+pub(crate) fn recycle_pairs<'b>(mut pairs: LabelPairs<'_>) -> LabelPairs<'b> {
     pairs.clear();
     pairs.into_iter().map(|_| ("", "")).collect()
 }
 
 /// Sorts pairs by name and keeps the last pair of each name.
-pub(crate) fn tidy(pairs: &mut Pairs<'_>) {
+pub(crate) fn normalize_pairs(pairs: &mut LabelPairs<'_>) {
     sort_and_dedup(pairs, |_| {});
 }
 
 /// Sorts pairs by name and keeps the last pair of each name. Passes overwritten pairs with a different value
 /// to `on_displaced`, in order.
-fn sort_and_dedup<'a>(pairs: &mut Pairs<'a>, mut on_displaced: impl FnMut((&'a str, &'a str))) {
+fn sort_and_dedup<'a>(pairs: &mut LabelPairs<'a>, mut on_displaced: impl FnMut((&'a str, &'a str))) {
     if pairs.is_sorted_by(|a, b| a.0 < b.0) {
         return;
     }
@@ -93,8 +93,8 @@ fn sort_and_dedup<'a>(pairs: &mut Pairs<'a>, mut on_displaced: impl FnMut((&'a s
 
 /// Sorts fields by name and makes the names unique without losing a value. The last value keeps the name;
 /// earlier values become `name_dup1`, `name_dup2` and so on. `duplicate_names` stores the new names.
-fn sort_fields<'a>(pairs: &mut Pairs<'a>, duplicate_names: &'a mut Vec<String>) {
-    let mut displaced: Pairs<'a> = Vec::new();
+fn sort_fields<'a>(pairs: &mut LabelPairs<'a>, duplicate_names: &'a mut Vec<String>) {
+    let mut displaced: LabelPairs<'a> = Vec::new();
     sort_and_dedup(pairs, |pair| displaced.push(pair));
     if displaced.is_empty() {
         return;
@@ -124,7 +124,7 @@ fn pair_bytes(pairs: &[(&str, &str)]) -> usize {
 }
 
 /// Returns whether `name` is a valid label name in LogQL.
-pub(crate) fn is_name(name: &str) -> bool {
+pub(crate) fn is_valid_label_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit())
         && !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
@@ -132,52 +132,55 @@ pub(crate) fn is_name(name: &str) -> bool {
 
 /// Inserts a `service_name` derived from [`SERVICE_NAME_FALLBACKS`] if it is missing. `labels` must be
 /// sorted.
-pub(crate) fn name_service(labels: &mut Pairs<'_>) {
-    let find = |name: &str| labels.binary_search_by(|(known, _)| (*known).cmp(name));
-    if let Err(at) = find(SERVICE_NAME) {
-        let named = SERVICE_NAMES.iter().find_map(|name| find(name).ok());
-        let name = named.map_or(UNKNOWN_SERVICE, |at| labels[at].1);
-        labels.insert(at, (SERVICE_NAME, name));
+pub(crate) fn ensure_service_name(labels: &mut LabelPairs<'_>) {
+    let find = |name: &str| labels.binary_search_by(|(label, _)| (*label).cmp(name));
+    if let Err(index) = find(SERVICE_NAME) {
+        let fallback = SERVICE_NAME_FALLBACKS.iter().find_map(|name| find(name).ok());
+        let name = fallback.map_or(UNKNOWN_SERVICE, |index| labels[index].1);
+        labels.insert(index, (SERVICE_NAME, name));
     }
 }
 
 /// The validated labels of a log stream, and the log level that they specify, if any.
 #[derive(Clone, Debug)]
-pub(crate) struct Stream<'a> {
-    labels: Pairs<'a>,
+pub(crate) struct LogStream<'a> {
+    labels: LabelPairs<'a>,
     level: Option<&'a str>,
 }
 
-impl<'a> Stream<'a> {
+impl<'a> LogStream<'a> {
     /// Creates a stream. Drops labels with empty values and adds `service_name` if it is missing.
     ///
     /// # Errors
     /// A human-readable reason if a label name is invalid or duplicated.
-    pub(crate) fn new(mut labels: Pairs<'a>) -> Result<Self, String> {
+    pub(crate) fn new(mut labels: LabelPairs<'a>) -> Result<Self, String> {
         labels.sort_unstable();
-        if let Some((name, _)) = labels.iter().find(|(name, _)| !is_name(name)) {
-            return Err(format!("label {:?}: a name has letters, digits and \"_\"", short(name)));
+        if let Some((name, _)) = labels.iter().find(|(name, _)| !is_valid_label_name(name)) {
+            return Err(format!(
+                "invalid label name {:?}; use only letters, digits and \"_\", and do not start with a digit",
+                truncate_for_message(name)
+            ));
         }
-        if let Some(twice) = labels.windows(2).find(|two| two[0].0 == two[1].0) {
-            return Err(format!("label {:?} is given twice in a stream", short(twice[0].0)));
+        if let Some(duplicate) = labels.windows(2).find(|window| window[0].0 == window[1].0) {
+            return Err(format!("duplicate label {:?} in a stream", truncate_for_message(duplicate[0].0)));
         }
         labels.retain(|(_, value)| !value.is_empty());
-        name_service(&mut labels);
-        let level = level::said(&labels);
+        ensure_service_name(&mut labels);
+        let level = level::level_from_fields(&labels);
         Ok(Self { labels, level })
     }
 }
 
 /// Receives log records one at a time from a decoder.
-pub trait Records {
+pub trait RecordSink {
     /// Adds a record and returns whether it was accepted. The `stream` labels are sorted by name and have no
     /// empty values.
-    fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool;
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool;
 
     /// Like [`RecordSink::push_record`], for a record whose line is a JSON document that holds the record's
     /// fields.
-    fn record_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        self.record(stream, row)
+    fn push_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.push_record(stream, row)
     }
 
     /// Returns the memory that the accepted records use, or 0 if the sink does not track it.
@@ -188,23 +191,30 @@ pub trait Records {
 
 /// Sits between a decoder and a [`RecordSink`]. Completes each record's metadata, charges it to the decode
 /// budget and counts rejected records.
-pub struct Recorder<'s> {
-    sink: &'s mut dyn Records,
-    allowance: &'s mut Allowance,
+pub struct RecordCollector<'s> {
+    sink: &'s mut dyn RecordSink,
+    budget: &'s mut DecodeBudget,
     /// The records rejected so far.
-    pub rejected: Rejected,
+    pub rejected: Rejections,
     /// Arrival time of the request, used for records without a timestamp.
     pub now_ns: i64,
     /// Allocation that is reused for each record's metadata.
-    pairs: Pairs<'static>,
-    /// Bytes of records since the last call of [`Records::buffered_bytes`].
+    metadata_buffer: LabelPairs<'static>,
+    /// Bytes of records since the last call of [`RecordSink::buffered_bytes`].
     unchecked_bytes: usize,
 }
 
-impl<'s> Recorder<'s> {
+impl<'s> RecordCollector<'s> {
     /// Creates a collector that passes records to `sink`.
-    pub fn new(sink: &'s mut dyn Records, allowance: &'s mut Allowance, now_ns: i64) -> Self {
-        Self { sink, allowance, rejected: Rejected::default(), now_ns, pairs: Vec::new(), unchecked_bytes: 0 }
+    pub fn new(sink: &'s mut dyn RecordSink, budget: &'s mut DecodeBudget, now_ns: i64) -> Self {
+        Self {
+            sink,
+            budget,
+            rejected: Rejections::default(),
+            now_ns,
+            metadata_buffer: Vec::new(),
+            unchecked_bytes: 0,
+        }
     }
 
     /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that other
@@ -212,67 +222,67 @@ impl<'s> Recorder<'s> {
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the budget is exhausted.
-    pub(crate) fn record<'r>(
+    pub(crate) fn push_record<'r>(
         &mut self,
-        stream: &Stream<'r>,
+        stream: &LogStream<'r>,
         time_ns: i64,
         line: &'r str,
         shared: &[(&'r str, &'r str)],
-        own: &'r Fields<'_>,
+        fields: &'r RecordFields<'_>,
     ) -> Result<bool, Error> {
-        if !self.charge_fields(own)? {
-            self.refuse(1, fields::oversized_reason());
+        if !self.charge_fields(fields)? {
+            self.reject(1, fields::oversized_reason());
             return Ok(false);
         }
         let mut duplicate_names = Vec::new();
-        let mut pairs = recycled(std::mem::take(&mut self.pairs));
+        let mut pairs = recycle_pairs(std::mem::take(&mut self.metadata_buffer));
         pairs.extend_from_slice(shared);
-        own.push_to(&mut pairs);
+        fields.append_to(&mut pairs);
         sort_fields(&mut pairs, &mut duplicate_names);
-        if let Err(at) = pairs.binary_search_by(|(name, _)| (*name).cmp(LEVEL)) {
-            let level = stream.level.unwrap_or_else(|| level::of(&pairs, line));
-            pairs.insert(at, (LEVEL, level));
+        if let Err(index) = pairs.binary_search_by(|(name, _)| (*name).cmp(LEVEL_FIELD)) {
+            let level = stream.level.unwrap_or_else(|| level::detect_level(&pairs, line));
+            pairs.insert(index, (LEVEL_FIELD, level));
         }
         let row = LogRow { time_ns, line, metadata: &pairs };
         self.charge_record(stream, &row)?;
-        let is_taken = self.sink.record(&stream.labels, &row);
-        self.pairs = recycled(pairs);
-        Ok(is_taken)
+        let is_accepted = self.sink.push_record(&stream.labels, &row);
+        self.metadata_buffer = recycle_pairs(pairs);
+        Ok(is_accepted)
     }
 
     /// Like [`RecordCollector::push_record`], for a JSON document that is stored as the line instead of as
     /// metadata.
-    fn record_document(&mut self, stream: &Stream<'_>, time_ns: i64, line: &str) -> Result<bool, Error> {
-        let metadata = [(LEVEL, stream.level.unwrap_or_else(|| level::of(&[], line)))];
+    fn push_document(&mut self, stream: &LogStream<'_>, time_ns: i64, line: &str) -> Result<bool, Error> {
+        let metadata = [(LEVEL_FIELD, stream.level.unwrap_or_else(|| level::detect_level(&[], line)))];
         let row = LogRow { time_ns, line, metadata: &metadata };
         self.charge_record(stream, &row)?;
-        Ok(self.sink.record_document(&stream.labels, &row))
+        Ok(self.sink.push_document(&stream.labels, &row))
     }
 
     /// Charges for the text that `fields` generated, even if it is never stored. Returns false if they are
     /// oversized.
-    fn charge_fields(&mut self, fields: &Fields<'_>) -> Result<bool, Error> {
-        self.allowance.charge(fields.generated_bytes() / PAIRS_SHARE)?;
+    fn charge_fields(&mut self, fields: &RecordFields<'_>) -> Result<bool, Error> {
+        self.budget.charge(fields.generated_bytes() / FIELD_COST_DIVISOR)?;
         Ok(!fields.is_oversized())
     }
 
     /// Charges for a record before the sink copies it. The estimate assumes that records share most labels
     /// and metadata, so it is periodically raised to the memory that the sink really uses.
-    fn charge_record(&mut self, stream: &Stream<'_>, row: &LogRow<'_>) -> Result<(), Error> {
+    fn charge_record(&mut self, stream: &LogStream<'_>, row: &LogRow<'_>) -> Result<(), Error> {
         let field_bytes = pair_bytes(&stream.labels) + pair_bytes(row.metadata);
         self.unchecked_bytes += row.line.len() + field_bytes;
         if self.unchecked_bytes >= SINK_CHECK_INTERVAL_BYTES {
             self.unchecked_bytes = 0;
-            let uncharged = self.sink.buffered_bytes().saturating_sub(self.allowance.used());
-            self.allowance.charge(uncharged)?;
+            let uncharged = self.sink.buffered_bytes().saturating_sub(self.budget.used());
+            self.budget.charge(uncharged)?;
         }
-        self.allowance.charge(row.line.len() + field_bytes / PAIRS_SHARE + RECORD_BYTES)
+        self.budget.charge(row.line.len() + field_bytes / FIELD_COST_DIVISOR + RECORD_OVERHEAD_BYTES)
     }
 
     /// Counts `records` permanently rejected records.
-    pub(crate) fn refuse(&mut self, records: u64, reason: impl Into<String>) {
+    pub(crate) fn reject(&mut self, records: u64, reason: impl Into<String>) {
         self.rejected.records += records;
-        self.rejected.reason(reason);
+        self.rejected.add_reason(reason);
     }
 }
 

@@ -2,14 +2,14 @@
 
 use proptest::prelude::*;
 use prost::Message;
-use tricord_model::{Labels, Sample, Value};
+use tricord_model::{Labels, Sample, SampleValue};
 
-use super::Decoded;
-use super::tests::{integer_histogram, pb, v1, v1_of_bytes, v2};
+use super::DecodedRequest;
+use super::tests::{decode_v1, decode_v1_bytes, decode_v2, integer_histogram, pb};
 
 /// Generates a label name or value: empty, ASCII, Unicode, invalid UTF-8, or near the 128-byte limit of a
 /// one-byte length.
-fn any_text() -> impl Strategy<Value = Vec<u8>> {
+fn any_label_bytes() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => "[a-z_]{0,8}".prop_map(String::into_bytes),
         2 => ".{0,40}".prop_map(String::into_bytes),
@@ -19,9 +19,9 @@ fn any_text() -> impl Strategy<Value = Vec<u8>> {
 }
 
 pub(crate) fn any_series() -> impl Strategy<Value = pb::TimeSeries> {
-    let label = (any_text(), any_text()).prop_map(|(name, value)| pb::Label { name, value });
-    let named = Just(pb::Label { name: b"__name__".to_vec(), value: b"m".to_vec() });
-    let labels = prop::collection::vec(prop_oneof![3 => label, 1 => named], 0..6);
+    let label = (any_label_bytes(), any_label_bytes()).prop_map(|(name, value)| pb::Label { name, value });
+    let metric_name = Just(pb::Label { name: b"__name__".to_vec(), value: b"m".to_vec() });
+    let labels = prop::collection::vec(prop_oneof![3 => label, 1 => metric_name], 0..6);
     let sample = (any::<i64>(), any::<u64>(), prop_oneof![3 => Just(0), 1 => any::<i64>()]).prop_map(
         |(timestamp, bits, start_timestamp)| pb::Sample {
             value: f64::from_bits(bits),
@@ -37,15 +37,15 @@ pub(crate) fn any_series() -> impl Strategy<Value = pb::TimeSeries> {
 
 /// The labels of a series and, for each sample, its timestamp, start timestamp and value bits (`None` for a
 /// histogram).
-type Read = (Labels, Vec<(i64, i64, Option<u64>)>);
+type SeriesSummary = (Labels, Vec<(i64, i64, Option<u64>)>);
 
 /// Reference implementation of the validation rules. Returns `None` if the series must be dropped.
-fn expected(series: &pb::TimeSeries) -> Option<Read> {
+fn expected_series(series: &pb::TimeSeries) -> Option<SeriesSummary> {
     let text = |bytes: &Vec<u8>| String::from_utf8(bytes.clone()).ok();
     let mut pairs: Vec<(String, String)> = Vec::new();
     for label in &series.labels {
         let (name, value) = (text(&label.name)?, text(&label.value)?);
-        if name.is_empty() || pairs.iter().any(|(other, _)| *other == name) {
+        if name.is_empty() || pairs.iter().any(|(existing, _)| *existing == name) {
             return None;
         }
         pairs.push((name, value));
@@ -57,11 +57,11 @@ fn expected(series: &pb::TimeSeries) -> Option<Read> {
     (!labels.name().is_empty() && !samples.is_empty()).then_some((labels, samples))
 }
 
-fn got(decoded: &Decoded) -> Vec<Read> {
+fn decoded_series(decoded: &DecodedRequest) -> Vec<SeriesSummary> {
     let sample = |sample: &Sample| {
         let bits = match sample.value {
-            Value::Float(value) => Some(value.to_bits()),
-            Value::Histogram(_) => None,
+            SampleValue::Float(value) => Some(value.to_bits()),
+            SampleValue::Histogram(_) => None,
         };
         (sample.t_ms, sample.start_ms, bits)
     };
@@ -72,65 +72,69 @@ fn got(decoded: &Decoded) -> Vec<Read> {
 proptest! {
     /// The decoder agrees with prost, and accepts or rejects each series independently.
     #[test]
-    fn any_request_is_read_as_prost_reads_it(timeseries in prop::collection::vec(any_series(), 0..5)) {
+    fn decodes_requests_like_prost(timeseries in prop::collection::vec(any_series(), 0..5)) {
         let bytes = pb::WriteRequest { timeseries, metadata: vec![] }.encode_to_vec();
-        let read = pb::WriteRequest::decode(&*bytes).unwrap();
-        let decoded = v1_of_bytes(&bytes, 1 << 20).unwrap();
-        let taken: Vec<_> = read.timeseries.iter().filter_map(expected).collect();
-        prop_assert_eq!(got(&decoded), taken);
-        let sent: usize = read.timeseries.iter().map(|s| s.samples.len() + s.histograms.len()).sum();
-        prop_assert_eq!(decoded.batch.samples() + decoded.rejected.samples as usize, sent);
+        let reference = pb::WriteRequest::decode(&*bytes).unwrap();
+        let decoded = decode_v1_bytes(&bytes, 1 << 20).unwrap();
+        let accepted: Vec<_> = reference.timeseries.iter().filter_map(expected_series).collect();
+        prop_assert_eq!(decoded_series(&decoded), accepted);
+        let sent: usize = reference.timeseries.iter().map(|s| s.samples.len() + s.histograms.len()).sum();
+        prop_assert_eq!(decoded.batch.sample_count() + decoded.rejected.samples as usize, sent);
     }
 
     /// If both decoders accept a request with a corrupt byte, they return the same series.
     #[test]
-    fn damaged_requests_are_judged_as_prost_judges_them(
+    fn decodes_corrupt_requests_like_prost(
         timeseries in prop::collection::vec(any_series(), 1..3),
-        at in any::<prop::sample::Index>(),
+        index in any::<prop::sample::Index>(),
         byte in any::<u8>(),
     ) {
         let mut bytes = pb::WriteRequest { timeseries, metadata: vec![] }.encode_to_vec();
         prop_assume!(!bytes.is_empty());
-        let at = at.index(bytes.len());
-        bytes[at] = byte;
-        let (Ok(read), Ok(decoded)) = (pb::WriteRequest::decode(&*bytes), v1_of_bytes(&bytes, 1 << 20)) else {
+        let index = index.index(bytes.len());
+        bytes[index] = byte;
+        let (Ok(reference), Ok(decoded)) = (pb::WriteRequest::decode(&*bytes), decode_v1_bytes(&bytes, 1 << 20)) else {
             // The decoders treat groups and unknown fields differently, so there is nothing to compare if
             // either fails.
             return Ok(());
         };
-        let known = read.timeseries.iter().all(|series| series.histograms.is_empty());
-        if known && read.timeseries.iter().all(|series| series.exemplars.is_empty()) {
-            let taken: Vec<_> = read.timeseries.iter().filter_map(expected).collect();
-            prop_assert_eq!(got(&decoded), taken);
+        let has_no_histograms = reference.timeseries.iter().all(|series| series.histograms.is_empty());
+        if has_no_histograms && reference.timeseries.iter().all(|series| series.exemplars.is_empty()) {
+            let accepted: Vec<_> = reference.timeseries.iter().filter_map(expected_series).collect();
+            prop_assert_eq!(decoded_series(&decoded), accepted);
         }
     }
 
     /// Symbol references in 2.0 resolve to the same labels as inline strings in 1.0.
     #[test]
-    fn both_versions_read_the_same_series(timeseries in prop::collection::vec(any_series(), 0..4)) {
-        let (of_one, of_two) = in_both_versions(timeseries);
-        let (first, second) = (v1(&of_one), v2(&of_two));
-        prop_assert_eq!(got(&first), got(&second));
+    fn v1_and_v2_decode_to_same_series(timeseries in prop::collection::vec(any_series(), 0..4)) {
+        let (v1_request, v2_request) = in_both_versions(timeseries);
+        let (first, second) = (decode_v1(&v1_request), decode_v2(&v2_request));
+        prop_assert_eq!(decoded_series(&first), decoded_series(&second));
         prop_assert_eq!(first.rejected.samples, second.rejected.samples);
     }
 }
 
 /// Builds equivalent 1.0 and 2.0 requests from the float samples of `timeseries`. Omits labels that are not
 /// valid UTF-8.
-pub(crate) fn in_both_versions(timeseries: Vec<pb::TimeSeries>) -> (pb::WriteRequest, pb::Request) {
+pub(crate) fn in_both_versions(timeseries: Vec<pb::TimeSeries>) -> (pb::WriteRequest, pb::WriteRequestV2) {
     let mut symbols = vec![String::new()];
-    let (mut of_one, mut of_two) = (Vec::new(), Vec::new());
-    for mut one in timeseries {
-        one.labels.retain(|l| [&l.name, &l.value].iter().all(|text| std::str::from_utf8(text).is_ok()));
-        one.histograms.clear();
+    let (mut v1_series, mut v2_series) = (Vec::new(), Vec::new());
+    for mut series in timeseries {
+        series.labels.retain(|l| [&l.name, &l.value].iter().all(|text| std::str::from_utf8(text).is_ok()));
+        series.histograms.clear();
         let mut labels_refs = Vec::new();
-        for text in one.labels.iter().flat_map(|label| [&label.name, &label.value]) {
+        for text in series.labels.iter().flat_map(|label| [&label.name, &label.value]) {
             labels_refs.push(symbols.len() as u32);
             symbols.push(String::from_utf8(text.clone()).unwrap());
         }
-        of_two.push(pb::TimeSeriesV2 { labels_refs, samples: one.samples.clone(), ..Default::default() });
-        of_one.push(one);
+        v2_series.push(pb::TimeSeriesV2 {
+            labels_refs,
+            samples: series.samples.clone(),
+            ..Default::default()
+        });
+        v1_series.push(series);
     }
-    let first = pb::WriteRequest { timeseries: of_one, metadata: vec![] };
-    (first, pb::Request { symbols, timeseries: of_two })
+    let first = pb::WriteRequest { timeseries: v1_series, metadata: vec![] };
+    (first, pb::WriteRequestV2 { symbols, timeseries: v2_series })
 }

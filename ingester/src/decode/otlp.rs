@@ -8,15 +8,15 @@ mod repair;
 mod schema;
 mod traces;
 
-pub use check::check;
+pub use check::validate_request;
 pub use json::to_protobuf;
-pub(crate) use repair::json_with_valid_text;
-pub use repair::with_valid_text;
+pub(crate) use repair::repair_json_utf8;
+pub use repair::repair_protobuf_utf8;
 pub use traces::decode as decode_traces;
 
 /// The signal that an OTLP request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Signal {
+pub enum OtlpSignal {
     /// `ExportMetricsServiceRequest`.
     Metrics,
     /// `ExportTraceServiceRequest`.
@@ -25,7 +25,7 @@ pub enum Signal {
     Logs,
 }
 
-impl Signal {
+impl OtlpSignal {
     /// Returns the signal's name as used in URL paths and metric labels.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -36,7 +36,7 @@ impl Signal {
         }
     }
 
-    fn request(self) -> &'static schema::Message {
+    fn request_schema(self) -> &'static schema::MessageSchema {
         match self {
             Self::Metrics => &schema::METRICS_REQUEST,
             Self::Traces => &schema::TRACES_REQUEST,

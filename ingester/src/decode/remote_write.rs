@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use tricord_model::codec::split_varint;
-use tricord_model::protobuf::{Fields, Wire, WireError};
+use tricord_model::protobuf::{ProtoFields, WireError, WireValue};
 use tricord_model::{
-    Exemplar, MetricKind, MetricMetadata, Sample, SeriesBatch, SeriesData, Value, leading_labels,
-    read_sent_labels,
+    Exemplar, MetricKind, MetricMetadata, Sample, SampleValue, SeriesBatch, SeriesData, leading_labels,
+    parse_wire_labels,
 };
 
-use super::labels::{plain_labels, shown, sort_series};
-use super::{Allowance, Sink, histogram};
+use super::labels::{build_labels, display_labels, normalize_series_labels};
+use super::{DecodeBudget, SeriesSink, histogram};
 use crate::error::Error;
 
 /// Decodes a request into `sink`. Invalid series are counted as rejected; the others are kept.
@@ -18,30 +18,33 @@ use crate::error::Error;
 /// # Errors
 /// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted. In both
 /// cases, `sink` may already have received part of the request.
-pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> Result<(), Error> {
-    let mut message = Fields(bytes);
-    let (mut pairs, mut parts) = (Vec::new(), Parts::default());
+pub fn decode(bytes: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSink) -> Result<(), Error> {
+    let mut message = ProtoFields(bytes);
+    let (mut pairs, mut buffers) = (Vec::new(), SeriesBuffers::default());
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => {
                 let bytes = field.try_bytes(number)?;
                 let leading = leading_labels(bytes);
                 pairs.clear();
-                series(bytes, leading.len(), &mut pairs, &mut parts, allowance)?;
+                decode_series(bytes, leading.len(), &mut pairs, &mut buffers, budget)?;
                 // The label cache applies only if all labels are at the start of the message.
-                let whole = pairs.is_empty() && !parts.broken_label;
-                if whole && parts.is_clean() && sink.recall(leading, &parts.data()) {
+                let has_only_leading_labels = pairs.is_empty() && !buffers.has_invalid_label;
+                if has_only_leading_labels
+                    && buffers.is_fully_valid()
+                    && sink.try_push_cached(leading, &buffers.data())
+                {
                     continue;
                 }
-                labels(leading, &mut pairs, &mut parts, allowance)?;
-                let sorted = sorted(&mut pairs, parts.broken_label);
-                parts.finish(sorted.map(|()| &*pairs), whole.then_some(leading), sink);
+                prepend_leading_labels(leading, &mut pairs, &mut buffers, budget)?;
+                let validated = validate_labels(&mut pairs, buffers.has_invalid_label);
+                buffers.finish(validated.map(|()| &*pairs), has_only_leading_labels.then_some(leading), sink);
             }
             3 => {
-                let (family, metadata) = metadata(field.try_bytes(number)?)?;
-                allowance.charge(128 + family.len() + metadata.help.len() + metadata.unit.len())?;
+                let (family, metadata) = decode_metadata(field.try_bytes(number)?)?;
+                budget.charge(128 + family.len() + metadata.help.len() + metadata.unit.len())?;
                 if !family.is_empty() {
-                    sink.metadata(family, metadata);
+                    sink.push_metadata(family, metadata);
                 }
             }
             _ => {}
@@ -52,37 +55,38 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
 
 /// The contents of a `TimeSeries` message other than its labels. Reused for all series of a request.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct SeriesBuffers {
     pub(super) samples: Vec<Sample>,
     pub(super) exemplars: Vec<Exemplar>,
     pub(super) rejected_samples: u64,
     pub(super) rejected_exemplars: u64,
     pub(super) reasons: Vec<String>,
     /// Whether a label is not valid UTF-8, which rejects the entire series.
-    pub(super) broken_label: bool,
+    pub(super) has_invalid_label: bool,
     /// Whether a series without samples is rejected, as remote write 2.0 requires. [`SeriesBuffers::clear`]
     /// does not reset it.
-    pub(super) needs_samples: bool,
+    pub(super) requires_samples: bool,
 }
 
-impl Parts {
+impl SeriesBuffers {
     #[inline]
     pub(super) fn clear(&mut self) {
-        let Self { samples, exemplars, rejected_samples, rejected_exemplars, reasons, broken_label, .. } =
-            self;
+        let Self {
+            samples, exemplars, rejected_samples, rejected_exemplars, reasons, has_invalid_label, ..
+        } = self;
         samples.clear();
         exemplars.clear();
         reasons.clear();
-        (*rejected_samples, *rejected_exemplars, *broken_label) = (0, 0, false);
+        (*rejected_samples, *rejected_exemplars, *has_invalid_label) = (0, 0, false);
     }
 
-    pub(super) fn histogram(&mut self, bytes: &[u8], allowance: &mut Allowance) -> Result<(), Error> {
-        allowance.charge(size_of::<Sample>())?;
-        let timed = histogram::decode(bytes, allowance)?;
-        match timed.check() {
+    pub(super) fn push_histogram(&mut self, bytes: &[u8], budget: &mut DecodeBudget) -> Result<(), Error> {
+        budget.charge(size_of::<Sample>())?;
+        let decoded = histogram::decode(bytes, budget)?;
+        match decoded.validate() {
             Ok(()) => {
-                let value = Value::Histogram(Arc::new(timed.histogram));
-                self.samples.push(Sample { t_ms: timed.t_ms, start_ms: timed.start_ms, value });
+                let value = SampleValue::Histogram(Arc::new(decoded.histogram));
+                self.samples.push(Sample { t_ms: decoded.t_ms, start_ms: decoded.start_ms, value });
             }
             Err(reason) => {
                 self.rejected_samples += 1;
@@ -93,7 +97,7 @@ impl Parts {
     }
 
     /// Returns whether the series has data and none of it was rejected.
-    pub(super) fn is_clean(&self) -> bool {
+    pub(super) fn is_fully_valid(&self) -> bool {
         let is_empty = self.samples.is_empty() && self.exemplars.is_empty();
         !is_empty && self.rejected_samples == 0 && self.rejected_exemplars == 0 && self.reasons.is_empty()
     }
@@ -107,21 +111,23 @@ impl Parts {
     pub(super) fn finish(
         &mut self,
         labels: Result<&[(&str, &str)], String>,
-        sent: Option<&[u8]>,
-        sink: &mut impl Sink,
+        wire_labels: Option<&[u8]>,
+        sink: &mut impl SeriesSink,
     ) {
         let Self { samples, exemplars, reasons, .. } = self;
         match labels {
             Ok(labels) if samples.is_empty() && exemplars.is_empty() => {
-                if reasons.is_empty() && self.needs_samples {
+                if reasons.is_empty() && self.requires_samples {
                     sink.rejected().series += 1;
-                    reasons.push(format!("series {} has no samples", shown(labels)));
+                    reasons.push(format!("series {} has no samples", display_labels(labels)));
                 } else if !reasons.is_empty() {
-                    let labels = shown(labels);
+                    let labels = display_labels(labels);
                     reasons.iter_mut().for_each(|reason| *reason = format!("series {labels}: {reason}"));
                 }
             }
-            Ok(labels) => sink.series(labels, sent, &SeriesData { samples, exemplars, delta: false }),
+            Ok(labels) => {
+                sink.push_series(labels, wire_labels, &SeriesData { samples, exemplars, delta: false })
+            }
             Err(reason) => {
                 self.rejected_samples += samples.len() as u64;
                 self.rejected_exemplars += exemplars.len() as u64;
@@ -132,62 +138,62 @@ impl Parts {
             let rejected = sink.rejected();
             rejected.samples += self.rejected_samples;
             rejected.exemplars += self.rejected_exemplars;
-            reasons.drain(..).for_each(|reason| rejected.reason(reason));
+            reasons.drain(..).for_each(|reason| rejected.add_reason(reason));
         }
     }
 }
 
-fn sorted(pairs: &mut Vec<(&str, &str)>, broken: bool) -> Result<(), String> {
-    if broken {
+fn validate_labels(pairs: &mut Vec<(&str, &str)>, has_invalid_label: bool) -> Result<(), String> {
+    if has_invalid_label {
         let metric = pairs.iter().find(|(name, _)| *name == "__name__").map_or("", |(_, value)| value);
-        return Err(format!("a label of a series of {metric:?} is not valid UTF-8"));
+        return Err(format!("a series of metric {metric:?} has a label that is not valid UTF-8"));
     }
-    sort_series(pairs)
+    normalize_series_labels(pairs)
 }
 
 /// Decodes the fields that follow the leading labels of a series.
 #[inline]
-fn series<'a>(
+fn decode_series<'a>(
     bytes: &'a [u8],
-    from: usize,
+    leading_len: usize,
     pairs: &mut Vec<(&'a str, &'a str)>,
-    parts: &mut Parts,
-    allowance: &mut Allowance,
+    buffers: &mut SeriesBuffers,
+    budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
-    allowance.charge(size_of::<SeriesBatch>() + 64 + bytes.len())?;
-    parts.clear();
-    let rest = &bytes[from..];
-    if let Some(sample) = only_sample(rest) {
-        allowance.charge(size_of::<Sample>())?;
-        parts.samples.push(sample);
+    budget.charge(size_of::<SeriesBatch>() + 64 + bytes.len())?;
+    buffers.clear();
+    let rest = &bytes[leading_len..];
+    if let Some(sample) = try_decode_single_sample(rest) {
+        budget.charge(size_of::<Sample>())?;
+        buffers.samples.push(sample);
         return Ok(());
     }
-    any_fields(rest, pairs, parts, allowance)
+    decode_series_fields(rest, pairs, buffers, budget)
 }
 
 #[inline(never)]
-fn any_fields<'a>(
+fn decode_series_fields<'a>(
     rest: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
-    parts: &mut Parts,
-    allowance: &mut Allowance,
+    buffers: &mut SeriesBuffers,
+    budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
-    let mut message = Fields(rest);
+    let mut message = ProtoFields(rest);
     while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => any_label(field.try_bytes(number)?, pairs, parts, allowance)?,
+            1 => push_label(field.try_bytes(number)?, pairs, buffers, budget)?,
             2 => {
-                allowance.charge(size_of::<Sample>())?;
-                parts.samples.push(sample(field.try_bytes(number)?)?);
+                budget.charge(size_of::<Sample>())?;
+                buffers.samples.push(decode_sample(field.try_bytes(number)?)?);
             }
-            3 => match exemplar(field.try_bytes(number)?, allowance)? {
-                Ok(exemplar) => parts.exemplars.push(exemplar),
+            3 => match decode_exemplar(field.try_bytes(number)?, budget)? {
+                Ok(exemplar) => buffers.exemplars.push(exemplar),
                 Err(reason) => {
-                    parts.rejected_exemplars += 1;
-                    parts.reasons.push(reason);
+                    buffers.rejected_exemplars += 1;
+                    buffers.reasons.push(reason);
                 }
             },
-            4 => parts.histogram(field.try_bytes(number)?, allowance)?,
+            4 => buffers.push_histogram(field.try_bytes(number)?, budget)?,
             _ => {}
         }
     }
@@ -197,7 +203,7 @@ fn any_fields<'a>(
 /// Fast path for the most common encoding: the labels are followed by exactly one sample, with its value
 /// before its timestamp.
 #[inline]
-fn only_sample(bytes: &[u8]) -> Option<Sample> {
+fn try_decode_single_sample(bytes: &[u8]) -> Option<Sample> {
     let [0x12, len @ 0..0x80, 0x09, rest @ ..] = bytes else { return None };
     if usize::from(*len) != bytes.len() - 2 {
         return None;
@@ -209,43 +215,43 @@ fn only_sample(bytes: &[u8]) -> Option<Sample> {
 }
 
 /// Decodes the leading labels of a series and inserts them before the labels already in `pairs`.
-fn labels<'a>(
+fn prepend_leading_labels<'a>(
     leading: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
-    parts: &mut Parts,
-    allowance: &mut Allowance,
+    buffers: &mut SeriesBuffers,
+    budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
-    let later = std::mem::take(pairs);
-    let read = read_sent_labels(leading, pairs);
-    allowance.charge(pairs.len() * size_of::<(&str, &str)>())?;
-    let mut message = Fields(&leading[read..]);
+    let trailing = std::mem::take(pairs);
+    let consumed = parse_wire_labels(leading, pairs);
+    budget.charge(pairs.len() * size_of::<(&str, &str)>())?;
+    let mut message = ProtoFields(&leading[consumed..]);
     while let Some((number, field)) = message.try_next()? {
-        any_label(field.try_bytes(number)?, pairs, parts, allowance)?;
+        push_label(field.try_bytes(number)?, pairs, buffers, budget)?;
     }
-    pairs.extend(later);
+    pairs.extend(trailing);
     Ok(())
 }
 
-fn any_label<'a>(
+fn push_label<'a>(
     bytes: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
-    parts: &mut Parts,
-    allowance: &mut Allowance,
+    buffers: &mut SeriesBuffers,
+    budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
-    match label(bytes) {
+    match decode_label(bytes) {
         Ok(pair) => {
-            allowance.charge(size_of::<(&str, &str)>())?;
+            budget.charge(size_of::<(&str, &str)>())?;
             pairs.push(pair);
         }
-        Err(WireError::NotUtf8(_)) => parts.broken_label = true,
+        Err(WireError::NotUtf8(_)) => buffers.has_invalid_label = true,
         Err(error) => return Err(error.into()),
     }
     Ok(())
 }
 
-fn label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
+fn decode_label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
     let (mut name, mut value) = ("", "");
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => name = field.try_str(number)?,
@@ -257,9 +263,9 @@ fn label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
 }
 
 /// Decodes a float sample of remote write 1.0 or 2.0. Only 2.0 has field 3, the start timestamp.
-pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
+pub(super) fn decode_sample(bytes: &[u8]) -> Result<Sample, WireError> {
     let (mut value, mut t_ms, mut start_ms) = (0.0, 0, 0);
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => value = field.try_double(number)?,
@@ -268,22 +274,22 @@ pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
             _ => {}
         }
     }
-    Ok(Sample { t_ms, start_ms, value: Value::Float(value) })
+    Ok(Sample { t_ms, start_ms, value: SampleValue::Float(value) })
 }
 
 /// Decodes an exemplar. The inner error is the reason why its labels are invalid.
-fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, String>, Error> {
-    let (mut pairs, mut value, mut t_ms, mut broken) = (Vec::new(), 0.0, 0, false);
-    allowance.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
-    let mut message = Fields(bytes);
+fn decode_exemplar(bytes: &[u8], budget: &mut DecodeBudget) -> Result<Result<Exemplar, String>, Error> {
+    let (mut pairs, mut value, mut t_ms, mut has_invalid_label) = (Vec::new(), 0.0, 0, false);
+    budget.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match (number, field) {
-            (1, field) => match label(field.try_bytes(number)?) {
+            (1, field) => match decode_label(field.try_bytes(number)?) {
                 Ok(pair) => {
-                    allowance.charge(size_of::<(&str, &str)>())?;
+                    budget.charge(size_of::<(&str, &str)>())?;
                     pairs.push(pair);
                 }
-                Err(WireError::NotUtf8(_)) => broken = true,
+                Err(WireError::NotUtf8(_)) => has_invalid_label = true,
                 Err(error) => return Err(error.into()),
             },
             (2, field) => value = field.try_double(number)?,
@@ -291,25 +297,26 @@ fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, 
             _ => {}
         }
     }
-    if broken {
-        return Ok(Err("a label of an exemplar is not valid UTF-8".to_owned()));
+    if has_invalid_label {
+        return Ok(Err("exemplar has a label that is not valid UTF-8".to_owned()));
     }
-    Ok(plain_labels(&mut pairs)
+    Ok(build_labels(&mut pairs)
         .map(|labels| Exemplar { labels, t_ms, value })
         .map_err(|e| format!("exemplar: {e}")))
 }
 
-fn metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> {
+fn decode_metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> {
     let (mut family, mut metadata) = (String::new(), MetricMetadata::default());
     // Metadata is only displayed, so invalid UTF-8 is replaced instead of rejected.
-    let text = |number, field: Wire<'_>| Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned());
-    let mut message = Fields(bytes);
+    let lossy_string =
+        |number, field: WireValue<'_>| Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned());
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => metadata.kind = MetricKind::from_number(field.try_varint(number)? as u8),
-            2 => family = text(number, field)?,
-            4 => metadata.help = text(number, field)?,
-            5 => metadata.unit = text(number, field)?,
+            2 => family = lossy_string(number, field)?,
+            4 => metadata.help = lossy_string(number, field)?,
+            5 => metadata.unit = lossy_string(number, field)?,
             _ => {}
         }
     }

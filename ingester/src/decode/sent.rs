@@ -1,26 +1,26 @@
 //! Encodes wire labels: the remote write 1.0 label encoding, restricted to one-byte lengths. Labels from
 //! every protocol are cached and forwarded to data nodes in this encoding.
 
-use tricord_model::read_sent_labels;
+use tricord_model::parse_wire_labels;
 
 /// Size of the tags and lengths of a label's name and value. Excludes the label's own tag and length.
-const INNER_BYTES: usize = 4;
+const LABEL_OVERHEAD_BYTES: usize = 4;
 /// A label must be smaller than this, so that its length fits in one varint byte.
-const TOO_LONG: usize = 0x80;
+const LABEL_SIZE_LIMIT: usize = 0x80;
 
 /// Appends a label. Returns false and appends nothing if the label is too long.
 pub(crate) fn push_label(name: &str, value: &str, labels: &mut Vec<u8>) -> bool {
-    push_bytes(name.as_bytes(), value.as_bytes(), labels)
+    push_label_bytes(name.as_bytes(), value.as_bytes(), labels)
 }
 
 /// Like [`push_label`], for unvalidated bytes. Invalid UTF-8 is never cached, so it only causes a cache miss.
 #[inline]
-pub(crate) fn push_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
-    let inner = name.len() + value.len() + INNER_BYTES;
-    if inner >= TOO_LONG {
+pub(crate) fn push_label_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
+    let label_len = name.len() + value.len() + LABEL_OVERHEAD_BYTES;
+    if label_len >= LABEL_SIZE_LIMIT {
         return false;
     }
-    labels.extend_from_slice(&[0x0a, inner as u8, 0x0a, name.len() as u8]);
+    labels.extend_from_slice(&[0x0a, label_len as u8, 0x0a, name.len() as u8]);
     labels.extend_from_slice(name);
     labels.extend_from_slice(&[0x12, value.len() as u8]);
     labels.extend_from_slice(value);
@@ -30,12 +30,12 @@ pub(crate) fn push_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> boo
 /// Like [`push_label_bytes`], for a name and value that already include their tags and lengths. Concatenated,
 /// they must be `0x0a`, the name's length, the name, `0x12`, the value's length and the value.
 #[inline]
-pub(crate) fn push_tagged(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
-    let inner = name.len() + value.len();
-    if inner >= TOO_LONG {
+pub(crate) fn push_tagged_label(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
+    let label_len = name.len() + value.len();
+    if label_len >= LABEL_SIZE_LIMIT {
         return false;
     }
-    labels.extend_from_slice(&[0x0a, inner as u8]);
+    labels.extend_from_slice(&[0x0a, label_len as u8]);
     labels.extend_from_slice(name);
     labels.extend_from_slice(value);
     true
@@ -43,14 +43,14 @@ pub(crate) fn push_tagged(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bo
 
 /// Returns whether `encoded` decodes to exactly `labels`, which must be sorted by name. Encoded labels with
 /// empty values are ignored.
-pub(crate) fn means(sent: &[u8], labels: &[(&str, &str)]) -> bool {
+pub(crate) fn labels_equal(encoded: &[u8], labels: &[(&str, &str)]) -> bool {
     let mut pairs = Vec::with_capacity(labels.len());
-    if read_sent_labels(sent, &mut pairs) != sent.len() {
+    if parse_wire_labels(encoded, &mut pairs) != encoded.len() {
         return false;
     }
     // A duplicate name makes the encoded labels invalid, even if its value is empty.
     pairs.sort_unstable();
-    let is_twice = pairs.windows(2).any(|two| two[0].0 == two[1].0);
+    let has_duplicate = pairs.windows(2).any(|window| window[0].0 == window[1].0);
     pairs.retain(|(_, value)| !value.is_empty());
-    !is_twice && pairs == labels
+    !has_duplicate && pairs == labels
 }

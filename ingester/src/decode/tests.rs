@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use prost::Message;
 use tricord_model::protobuf::put;
-use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, Value};
+use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, SampleValue};
 
 use super::*;
 
@@ -119,7 +119,7 @@ pub(crate) mod pb {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(crate) struct Request {
+    pub(crate) struct WriteRequestV2 {
         #[prost(string, repeated, tag = "4")]
         pub(crate) symbols: Vec<String>,
         #[prost(message, repeated, tag = "5")]
@@ -170,7 +170,7 @@ pub(crate) fn labels(pairs: &[(&str, &str)]) -> Vec<pb::Label> {
         .collect()
 }
 
-pub(crate) fn float(timestamp: i64, value: f64) -> pb::Sample {
+pub(crate) fn float_sample(timestamp: i64, value: f64) -> pb::Sample {
     pb::Sample { value, timestamp, start_timestamp: 0 }
 }
 
@@ -195,22 +195,22 @@ pub(crate) fn integer_histogram() -> pb::Histogram {
     }
 }
 
-pub(super) fn v1_of_bytes(bytes: &[u8], allowance: usize) -> Result<Decoded, Error> {
-    let mut decoded = Decoded::default();
-    remote_write::decode(bytes, &mut Allowance::new(allowance), &mut decoded).map(|()| decoded)
+pub(super) fn decode_v1_bytes(bytes: &[u8], budget: usize) -> Result<DecodedRequest, Error> {
+    let mut decoded = DecodedRequest::default();
+    remote_write::decode(bytes, &mut DecodeBudget::new(budget), &mut decoded).map(|()| decoded)
 }
 
-fn v2_of_bytes(bytes: &[u8], allowance: usize) -> Result<Decoded, Error> {
-    let mut decoded = Decoded::default();
-    remote_write_v2::decode(bytes, &mut Allowance::new(allowance), &mut decoded).map(|()| decoded)
+fn decode_v2_bytes(bytes: &[u8], budget: usize) -> Result<DecodedRequest, Error> {
+    let mut decoded = DecodedRequest::default();
+    remote_write_v2::decode(bytes, &mut DecodeBudget::new(budget), &mut decoded).map(|()| decoded)
 }
 
-pub(super) fn v1(request: &pb::WriteRequest) -> Decoded {
-    v1_of_bytes(&request.encode_to_vec(), 1 << 20).unwrap()
+pub(super) fn decode_v1(request: &pb::WriteRequest) -> DecodedRequest {
+    decode_v1_bytes(&request.encode_to_vec(), 1 << 20).unwrap()
 }
 
-pub(super) fn v2(request: &pb::Request) -> Decoded {
-    v2_of_bytes(&request.encode_to_vec(), 1 << 20).unwrap()
+pub(super) fn decode_v2(request: &pb::WriteRequestV2) -> DecodedRequest {
+    decode_v2_bytes(&request.encode_to_vec(), 1 << 20).unwrap()
 }
 
 fn series(labels: Vec<pb::Label>, samples: Vec<pb::Sample>) -> pb::TimeSeries {
@@ -218,7 +218,7 @@ fn series(labels: Vec<pb::Label>, samples: Vec<pb::Sample>) -> pb::TimeSeries {
 }
 
 #[test]
-fn version_one_keeps_everything() {
+fn v1_decodes_all_fields() {
     let exemplar = pb::Exemplar { labels: labels(&[("trace_id", "ab")]), value: 0.25, timestamp: 8 };
     let histograms = vec![integer_histogram()];
     let full = pb::TimeSeries {
@@ -226,21 +226,21 @@ fn version_one_keeps_everything() {
         histograms,
         ..series(
             labels(&[("z", "1"), ("__name__", "m"), ("a", "2")]),
-            vec![float(7, 0.1), float(-8, STALE_NAN)],
+            vec![float_sample(7, 0.1), float_sample(-8, STALE_NAN)],
         )
     };
     let metadata = pb::MetricMetadata { kind: 1, family: "m".into(), help: "helps".into(), unit: "s".into() };
-    let decoded = v1(&pb::WriteRequest { timeseries: vec![full], metadata: vec![metadata] });
+    let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![full], metadata: vec![metadata] });
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
     let series = &decoded.batch.series[0];
     assert_eq!(series.labels, Labels::from_pairs([("__name__", "m"), ("a", "2"), ("z", "1")]));
-    let bits = |at: usize| match series.samples[at].value {
-        Value::Float(value) => value.to_bits(),
-        Value::Histogram(_) => panic!("a float was expected"),
+    let bits = |index: usize| match series.samples[index].value {
+        SampleValue::Float(value) => value.to_bits(),
+        SampleValue::Histogram(_) => panic!("expected a float"),
     };
     assert_eq!((bits(0), bits(1)), (0.1f64.to_bits(), STALE_NAN.to_bits()));
     assert_eq!((series.samples[0].t_ms, series.samples[1].t_ms), (7, -8));
-    let Value::Histogram(histogram) = &series.samples[2].value else { panic!("a histogram was expected") };
+    let SampleValue::Histogram(histogram) = &series.samples[2].value else { panic!("expected a histogram") };
     assert_eq!((series.samples[2].t_ms, series.samples[2].start_ms), (99, 11));
     assert_eq!(histogram.positive_buckets, [1.0, 3.0, 1.0]);
     assert_eq!(histogram.negative_buckets, [2.0]);
@@ -254,24 +254,24 @@ fn version_one_keeps_everything() {
 }
 
 #[test]
-fn broken_series_are_named_and_the_valid_rest_is_kept() {
+fn reports_invalid_series_and_keeps_valid_ones() {
     let latin = pb::Label { name: b"l".to_vec(), value: vec![0xe9] };
     let cases: Vec<(pb::TimeSeries, &str)> = vec![
-        (series(labels(&[("a", "b")]), vec![float(1, 1.0)]), "no metric name"),
+        (series(labels(&[("a", "b")]), vec![float_sample(1, 1.0)]), "no metric name"),
         (
-            series(labels(&[("__name__", "m"), ("a", "1"), ("a", "1")]), vec![float(1, 1.0)]),
-            "\"a\" is given twice",
+            series(labels(&[("__name__", "m"), ("a", "1"), ("a", "1")]), vec![float_sample(1, 1.0)]),
+            "duplicate label \"a\"",
         ),
-        (series(labels(&[("__name__", "m"), ("", "1")]), vec![float(1, 1.0)]), "empty name"),
+        (series(labels(&[("__name__", "m"), ("", "1")]), vec![float_sample(1, 1.0)]), "empty name"),
         (
-            series([labels(&[("__name__", "m")]), vec![latin]].concat(), vec![float(1, 1.0)]),
+            series([labels(&[("__name__", "m")]), vec![latin]].concat(), vec![float_sample(1, 1.0)]),
             "not valid UTF-8",
         ),
     ];
-    for (broken, reason) in cases {
-        let samples = broken.samples.len() as u64;
-        let good = series(labels(&[("__name__", "good")]), vec![float(1, 1.0)]);
-        let decoded = v1(&pb::WriteRequest { timeseries: vec![broken, good], metadata: vec![] });
+    for (invalid, reason) in cases {
+        let samples = invalid.samples.len() as u64;
+        let valid = series(labels(&[("__name__", "good")]), vec![float_sample(1, 1.0)]);
+        let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![invalid, valid], metadata: vec![] });
         assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (1, samples), "{reason}");
         assert_eq!(decoded.batch.series[0].labels.name(), "good");
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
@@ -279,32 +279,36 @@ fn broken_series_are_named_and_the_valid_rest_is_kept() {
 }
 
 #[test]
-fn only_version_two_refuses_a_series_without_samples() {
+fn only_v2_rejects_series_without_samples() {
     let empty = series(labels(&[("__name__", "empty")]), vec![]);
-    let decoded = v1(&pb::WriteRequest { timeseries: vec![empty], metadata: vec![] });
-    assert_eq!(decoded, Decoded::default());
+    let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![empty], metadata: vec![] });
+    assert_eq!(decoded, DecodedRequest::default());
     let empty = pb::TimeSeriesV2 { labels_refs: vec![1, 2], ..pb::TimeSeriesV2::default() };
-    let decoded = v2(&pb::Request { symbols: symbols(&["", "__name__", "empty"]), timeseries: vec![empty] });
-    assert!(decoded.rejected.fails() && decoded.rejected.reasons[0].contains("has no samples"));
+    let decoded = decode_v2(&pb::WriteRequestV2 {
+        symbols: symbols(&["", "__name__", "empty"]),
+        timeseries: vec![empty],
+    });
+    assert!(decoded.rejected.is_failure() && decoded.rejected.reasons[0].contains("has no samples"));
 }
 
 #[test]
-fn a_broken_exemplar_is_counted_and_fails_nothing() {
-    let twice = pb::Exemplar { labels: labels(&[("a", "1"), ("a", "2")]), value: 0.25, timestamp: 8 };
-    let given = pb::TimeSeries {
-        exemplars: vec![twice],
-        ..series(labels(&[("__name__", "m")]), vec![float(1, 1.0)])
+fn invalid_exemplar_does_not_fail_request() {
+    let duplicate_labels =
+        pb::Exemplar { labels: labels(&[("a", "1"), ("a", "2")]), value: 0.25, timestamp: 8 };
+    let input = pb::TimeSeries {
+        exemplars: vec![duplicate_labels],
+        ..series(labels(&[("__name__", "m")]), vec![float_sample(1, 1.0)])
     };
-    let decoded = v1(&pb::WriteRequest { timeseries: vec![given], metadata: vec![] });
-    assert_eq!((decoded.batch.samples(), decoded.rejected.exemplars), (1, 1));
-    assert!(!decoded.rejected.is_empty() && !decoded.rejected.fails());
+    let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![input], metadata: vec![] });
+    assert_eq!((decoded.batch.sample_count(), decoded.rejected.exemplars), (1, 1));
+    assert!(!decoded.rejected.is_empty() && !decoded.rejected.is_failure());
 }
 
 #[test]
-fn finer_histograms_are_merged_to_the_finest_resolution_that_is_stored() {
+fn reduces_histogram_resolution_to_stored_maximum() {
     // Four buckets of schema 10 merge into one of schema 8: buckets 1 to 4 into the first, 5 to 8 into the
     // second.
-    let fine = pb::Histogram {
+    let high_resolution = pb::Histogram {
         schema: 10,
         positive_spans: vec![
             pb::BucketSpan { offset: 2, length: 2 },
@@ -316,54 +320,61 @@ fn finer_histograms_are_merged_to_the_finest_resolution_that_is_stored() {
         negative_deltas: vec![2],
         ..integer_histogram()
     };
-    let given = pb::TimeSeries { histograms: vec![fine], ..series(labels(&[("__name__", "m")]), vec![]) };
-    let decoded = v1(&pb::WriteRequest { timeseries: vec![given], metadata: vec![] });
+    let input =
+        pb::TimeSeries { histograms: vec![high_resolution], ..series(labels(&[("__name__", "m")]), vec![]) };
+    let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![input], metadata: vec![] });
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
-    let Value::Histogram(read) = &decoded.batch.series[0].samples[0].value else { panic!("a histogram") };
+    let SampleValue::Histogram(histogram) = &decoded.batch.series[0].samples[0].value else {
+        panic!("expected a histogram")
+    };
     let span = |offset, length| BucketSpan { offset, length };
-    assert_eq!((read.schema, &*read.positive_spans), (8, &[span(1, 2), span(6, 1)][..]));
-    assert_eq!(read.positive_buckets, [3.0, 1.0, 1.0]);
-    assert_eq!((&*read.negative_spans, &*read.negative_buckets), (&[span(0, 1)][..], &[2.0][..]));
+    assert_eq!((histogram.schema, &*histogram.positive_spans), (8, &[span(1, 2), span(6, 1)][..]));
+    assert_eq!(histogram.positive_buckets, [3.0, 1.0, 1.0]);
+    assert_eq!((&*histogram.negative_spans, &*histogram.negative_buckets), (&[span(0, 1)][..], &[2.0][..]));
 }
 
 #[test]
-fn broken_histograms_are_named() {
-    let good = integer_histogram();
+fn reports_invalid_histograms() {
+    let valid = integer_histogram();
     let cases = [
-        (pb::Histogram { schema: 60, ..good.clone() }, "schema 60"),
-        (pb::Histogram { positive_deltas: vec![1], ..good.clone() }, "spans need 3 buckets"),
-        (pb::Histogram { positive_deltas: vec![1, -2, 1], ..good.clone() }, "negative"),
-        (pb::Histogram { count_int: Some(9), ..good.clone() }, "its count says 9"),
-        (pb::Histogram { sum: f64::NAN, count_int: Some(6), ..good.clone() }, "its count says 6"),
+        (pb::Histogram { schema: 60, ..valid.clone() }, "schema 60"),
+        (pb::Histogram { positive_deltas: vec![1], ..valid.clone() }, "spans need 3 buckets"),
+        (pb::Histogram { positive_deltas: vec![1, -2, 1], ..valid.clone() }, "negative"),
+        (pb::Histogram { count_int: Some(9), ..valid.clone() }, "its count is 9"),
+        (pb::Histogram { sum: f64::NAN, count_int: Some(6), ..valid.clone() }, "its count is 6"),
     ];
-    for (broken, reason) in cases {
-        let histograms = vec![broken, good.clone()];
-        let given = pb::TimeSeries { histograms, ..series(labels(&[("__name__", "m")]), vec![]) };
-        let decoded = v1(&pb::WriteRequest { timeseries: vec![given], metadata: vec![] });
-        assert_eq!((decoded.batch.samples(), decoded.rejected.samples), (1, 1), "{reason}");
+    for (invalid, reason) in cases {
+        let histograms = vec![invalid, valid.clone()];
+        let input = pb::TimeSeries { histograms, ..series(labels(&[("__name__", "m")]), vec![]) };
+        let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![input], metadata: vec![] });
+        assert_eq!((decoded.batch.sample_count(), decoded.rejected.samples), (1, 1), "{reason}");
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
     }
-    for fine in [
-        pb::Histogram { sum: f64::NAN, count_int: Some(12), ..good.clone() },
+    for accepted in [
+        pb::Histogram { sum: f64::NAN, count_int: Some(12), ..valid.clone() },
         pb::Histogram { sum: STALE_NAN, ..Default::default() },
     ] {
-        let given = pb::TimeSeries { histograms: vec![fine], ..series(labels(&[("__name__", "m")]), vec![]) };
-        assert_eq!(v1(&pb::WriteRequest { timeseries: vec![given], metadata: vec![] }).batch.samples(), 1);
+        let input =
+            pb::TimeSeries { histograms: vec![accepted], ..series(labels(&[("__name__", "m")]), vec![]) };
+        assert_eq!(
+            decode_v1(&pb::WriteRequest { timeseries: vec![input], metadata: vec![] }).batch.sample_count(),
+            1
+        );
     }
 }
 
-pub(crate) fn symbols(texts: &[&str]) -> Vec<String> {
-    texts.iter().map(|text| (*text).to_owned()).collect()
+pub(crate) fn symbols(strings: &[&str]) -> Vec<String> {
+    strings.iter().map(|text| (*text).to_owned()).collect()
 }
 
 #[test]
-fn version_two_keeps_everything() {
-    let sample = pb::Sample { start_timestamp: 5, ..float(7, 1.5) };
+fn v2_decodes_all_fields() {
+    let sample = pb::Sample { start_timestamp: 5, ..float_sample(7, 1.5) };
     let exemplar = pb::ExemplarV2 { labels_refs: vec![5, 6], value: 0.5, timestamp: 6 };
     let metadata = Some(pb::MetadataV2 { kind: 3, help_ref: 7, unit_ref: 8 });
     let floats = pb::TimeSeriesV2 {
         labels_refs: vec![3, 4, 1, 2],
-        samples: vec![sample, float(9, 2.5)],
+        samples: vec![sample, float_sample(9, 2.5)],
         exemplars: vec![exemplar],
         metadata,
         created_timestamp: 4,
@@ -376,39 +387,45 @@ fn version_two_keeps_everything() {
         created_timestamp: 3,
         ..pb::TimeSeriesV2::default()
     };
-    let texts = ["", "__name__", "m_bucket", "le", "+Inf", "trace_id", "cd", "helps", "seconds", "m"];
-    let decoded = v2(&pb::Request { symbols: symbols(&texts), timeseries: vec![floats, histograms] });
+    let strings = ["", "__name__", "m_bucket", "le", "+Inf", "trace_id", "cd", "helps", "seconds", "m"];
+    let decoded =
+        decode_v2(&pb::WriteRequestV2 { symbols: symbols(&strings), timeseries: vec![floats, histograms] });
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
-    let [first, second] = &*decoded.batch.series else { panic!("two series were expected") };
+    let [first, second] = &*decoded.batch.series else { panic!("expected two series") };
     assert_eq!(first.labels, Labels::from_pairs([("__name__", "m_bucket"), ("le", "+Inf")]));
-    assert_eq!(first.samples[0], Sample { t_ms: 7, start_ms: 5, value: Value::Float(1.5) });
+    assert_eq!(first.samples[0], Sample { t_ms: 7, start_ms: 5, value: SampleValue::Float(1.5) });
     assert_eq!(first.samples[1].start_ms, 4);
     assert_eq!(first.exemplars[0].labels.get("trace_id"), Some("cd"));
     assert_eq!(second.samples.iter().map(|s| s.start_ms).collect::<Vec<_>>(), [11, 3]);
     // Both series belong to one metric family, whose metadata is stored once.
-    let [(family, told)] = &*decoded.batch.metadata else { panic!("one family was expected") };
+    let [(family, decoded_metadata)] = &*decoded.batch.metadata else { panic!("expected one metric family") };
     assert_eq!(
-        (&**family, told.kind, &*told.help, &*told.unit),
+        (&**family, decoded_metadata.kind, &*decoded_metadata.help, &*decoded_metadata.unit),
         ("m", MetricKind::Histogram, "helps", "seconds")
     );
 }
 
 #[test]
-fn broken_references_are_named() {
-    let check = |references: Vec<u32>, both: bool, reason: &str| {
-        let broken = pb::TimeSeriesV2 {
+fn reports_invalid_symbol_references() {
+    let check = |references: Vec<u32>, with_histogram: bool, reason: &str| {
+        let invalid = pb::TimeSeriesV2 {
             labels_refs: references,
-            samples: vec![float(1, 1.0)],
-            histograms: if both { vec![integer_histogram()] } else { vec![] },
+            samples: vec![float_sample(1, 1.0)],
+            histograms: if with_histogram { vec![integer_histogram()] } else { vec![] },
             ..pb::TimeSeriesV2::default()
         };
-        let good =
-            pb::TimeSeriesV2 { labels_refs: vec![1, 2], samples: vec![float(1, 1.0)], ..Default::default() };
-        let decoded =
-            v2(&pb::Request { symbols: symbols(&["", "__name__", "m"]), timeseries: vec![broken, good] });
+        let valid = pb::TimeSeriesV2 {
+            labels_refs: vec![1, 2],
+            samples: vec![float_sample(1, 1.0)],
+            ..Default::default()
+        };
+        let decoded = decode_v2(&pb::WriteRequestV2 {
+            symbols: symbols(&["", "__name__", "m"]),
+            timeseries: vec![invalid, valid],
+        });
         assert_eq!(
             (decoded.batch.series.len(), decoded.rejected.samples),
-            (1, 1 + u64::from(both)),
+            (1, 1 + u64::from(with_histogram)),
             "{reason}"
         );
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
@@ -417,12 +434,12 @@ fn broken_references_are_named() {
     check(vec![1, 9], false, "symbol 9 does not exist");
     check(vec![2, 1], false, "no metric name");
     check(vec![1, 2, 0, 1], false, "empty name");
-    check(vec![1, 2, 1, 2], false, "given twice");
+    check(vec![1, 2, 1, 2], false, "duplicate label");
     check(vec![1, 2], true, "both float and histogram");
 }
 
 #[test]
-fn small_messages_cannot_cost_much_memory() {
+fn many_tiny_messages_exhaust_budget() {
     let empty_series = [0x0a, 0x00].repeat(1 << 20);
     let empty_samples = {
         let samples = [0x12, 0x00].repeat(1 << 20);
@@ -431,21 +448,21 @@ fn small_messages_cannot_cost_much_memory() {
         out
     };
     for bytes in [empty_series, empty_samples] {
-        let result = v1_of_bytes(&bytes, 8 << 20);
+        let result = decode_v1_bytes(&bytes, 8 << 20);
         assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
     }
     // Ten thousand families that share one long help text.
     let long = "h".repeat(100_000);
-    let mut texts = vec![String::new(), "__name__".to_owned(), long];
-    texts.extend((0..10_000).map(|at| format!("m{at}")));
-    let timeseries = (0..10_000).map(|at| pb::TimeSeriesV2 {
-        labels_refs: vec![1, at + 3],
-        samples: vec![float(1, 1.0)],
+    let mut strings = vec![String::new(), "__name__".to_owned(), long];
+    strings.extend((0..10_000).map(|index| format!("m{index}")));
+    let timeseries = (0..10_000).map(|index| pb::TimeSeriesV2 {
+        labels_refs: vec![1, index + 3],
+        samples: vec![float_sample(1, 1.0)],
         metadata: Some(pb::MetadataV2 { kind: 1, help_ref: 2, unit_ref: 0 }),
         ..pb::TimeSeriesV2::default()
     });
-    let request = pb::Request { symbols: texts, timeseries: timeseries.collect() };
-    let result = v2_of_bytes(&request.encode_to_vec(), 64 << 20);
+    let request = pb::WriteRequestV2 { symbols: strings, timeseries: timeseries.collect() };
+    let result = decode_v2_bytes(&request.encode_to_vec(), 64 << 20);
     assert!(matches!(result, Err(Error::TooLarge(_))));
 }
 
@@ -453,31 +470,31 @@ proptest! {
     /// No decoder panics on random bytes.
     #[test]
     fn garbage_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
-        let allowance = || Allowance::new(1 << 20);
-        let _ = v1_of_bytes(&bytes, 1 << 20);
-        let _ = v2_of_bytes(&bytes, 1 << 20);
-        let _ = text::decode(&bytes, &text::Options::default(), &mut allowance());
-        let _ = otlp::decode_traces(&bytes.clone().into(), &mut allowance());
-        let _ = crate::translate::tests::walked(&bytes, &mut allowance());
-        let _ = otlp::to_protobuf(otlp::Signal::Metrics, &bytes);
+        let budget = || DecodeBudget::new(1 << 20);
+        let _ = decode_v1_bytes(&bytes, 1 << 20);
+        let _ = decode_v2_bytes(&bytes, 1 << 20);
+        let _ = text::decode(&bytes, &text::TextOptions::default(), &mut budget());
+        let _ = otlp::decode_traces(&bytes.clone().into(), &mut budget());
+        let _ = crate::translate::tests::translate_default(&bytes, &mut budget());
+        let _ = otlp::to_protobuf(otlp::OtlpSignal::Metrics, &bytes);
     }
 
     /// Changes one byte of a valid request, or truncates it.
     #[test]
-    fn damaged_requests_never_panic(at in 0usize..400, byte in any::<u8>(), cut in any::<bool>()) {
+    fn corrupt_requests_never_panic(index in 0usize..400, byte in any::<u8>(), cut in any::<bool>()) {
         let full = pb::TimeSeries {
             histograms: vec![integer_histogram()],
-            ..series(labels(&[("z", "1"), ("__name__", "m"), ("a", "2")]), vec![float(7, 1.0)])
+            ..series(labels(&[("z", "1"), ("__name__", "m"), ("a", "2")]), vec![float_sample(7, 1.0)])
         };
         let mut bytes = pb::WriteRequest { timeseries: vec![full.clone(), full], metadata: vec![] }.encode_to_vec();
-        let at = at % bytes.len();
-        if cut { bytes.truncate(at) } else { bytes[at] = byte }
-        let _ = v1_of_bytes(&bytes, 1 << 20);
+        let index = index % bytes.len();
+        if cut { bytes.truncate(index) } else { bytes[index] = byte }
+        let _ = decode_v1_bytes(&bytes, 1 << 20);
     }
 
     #[test]
-    fn any_text_is_read_line_by_line(text in "([a-z_]{0,5}(\\{[a-z=\",\\\\]{0,12}\\})? ?[0-9.eN-]{0,6} ?[0-9#{}]{0,5}\n?){0,8}") {
-        let decoded = text::decode(text.as_bytes(), &text::Options::default(), &mut Allowance::new(1 << 20));
+    fn invalid_text_lines_never_fail_request(text in "([a-z_]{0,5}(\\{[a-z=\",\\\\]{0,12}\\})? ?[0-9.eN-]{0,6} ?[0-9#{}]{0,5}\n?){0,8}") {
+        let decoded = text::decode(text.as_bytes(), &text::TextOptions::default(), &mut DecodeBudget::new(1 << 20));
         prop_assert!(decoded.is_ok());
     }
 }

@@ -4,68 +4,73 @@
 mod cursor;
 mod saved;
 
-use cursor::{Cursor, Name, number, seconds, unescape};
+use cursor::{LineCursor, NameKind, parse_seconds_as_ms, parse_value, unescape};
 use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, Sample, SeriesBatch};
 
-use super::labels::{plain_labels, series_labels, short};
-use super::{Allowance, Decoded};
+use super::labels::{build_labels, build_series_labels, truncate_for_message};
+use super::{DecodeBudget, DecodedRequest};
 use crate::error::Error;
 
 /// Options for decoding a text exposition.
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub struct TextOptions {
     /// Timestamp for samples that have none, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     /// Whether the input is OpenMetrics, whose timestamps are in seconds. Input that ends in `# EOF` is
     /// always treated as OpenMetrics.
     pub openmetrics: bool,
     /// Labels to set on every series. They override labels of the same name.
-    pub extra: Vec<(String, String)>,
+    pub extra_labels: Vec<(String, String)>,
 }
 
 /// Rejection reason for input whose newlines appear to have been stripped.
-const ONE_LINE: &str = "the text is a single line: were its line ends lost? curl -d takes them out, --data-binary \
-                        keeps them";
+const SINGLE_LINE_HINT: &str = "body is a single line, so its newlines may have been stripped; with curl, use --data-binary \
+     instead of -d";
 
 /// Decodes a text exposition. Invalid lines are counted in `rejected`.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the character encoding is unsupported, [`Error::TooLarge`] if the budget is
 /// exhausted.
-pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    let text = saved::as_utf8(bytes, allowance)?;
+pub fn decode(
+    bytes: &[u8],
+    options: &TextOptions,
+    budget: &mut DecodeBudget,
+) -> Result<DecodedRequest, Error> {
+    let text = saved::to_utf8(bytes, budget)?;
     let bytes = text.as_ref();
     let openmetrics = options.openmetrics || bytes.trim_ascii_end().ends_with(b"# EOF");
-    let mut reader = Reader { options, openmetrics, families: Vec::new(), decoded: Decoded::default() };
+    let mut parser =
+        TextParser { options, openmetrics, families: Vec::new(), decoded: DecodedRequest::default() };
     // Some editors end lines with only a carriage return.
-    let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
-    for (at, line) in bytes.split(|byte| *byte == end).enumerate() {
+    let separator = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
+    for (index, line) in bytes.split(|byte| *byte == separator).enumerate() {
         tricord_runtime::fair_scheduler::maybe_yield();
-        allowance.charge(line.len())?;
-        let read = match std::str::from_utf8(line) {
-            Ok(text) => reader.line(saved::trim(text), allowance)?,
-            Err(_) => Err("it is not valid UTF-8".to_owned()),
+        budget.charge(line.len())?;
+        let parsed = match std::str::from_utf8(line) {
+            Ok(text) => parser.parse_line(saved::trim_line(text), budget)?,
+            Err(_) => Err("not valid UTF-8".to_owned()),
         };
-        let rejected = &mut reader.decoded.rejected;
-        match read {
+        let rejected = &mut parser.decoded.rejected;
+        match parsed {
             Ok(None) => {}
             // The sample is kept without its exemplar.
             Ok(Some(reason)) => {
                 rejected.exemplars += 1;
-                rejected.reason(format!("line {}: exemplar: {reason}", at + 1));
+                rejected.add_reason(format!("line {}: exemplar: {reason}", index + 1));
             }
             Err(reason) => {
                 rejected.samples += 1;
-                rejected.reason(format!("line {}: {reason}", at + 1));
+                rejected.add_reason(format!("line {}: {reason}", index + 1));
             }
         }
     }
-    let Reader { mut families, mut decoded, .. } = reader;
-    if !bytes.contains(&end) && is_many_lines(bytes, &decoded) {
+    let TextParser { mut families, mut decoded, .. } = parser;
+    if !bytes.contains(&separator) && looks_like_joined_lines(bytes, &decoded) {
         // Discard the metadata, because a comment would include the text of the following lines.
         families.clear();
         decoded.rejected.samples = decoded.rejected.samples.max(1);
-        decoded.rejected.reason(ONE_LINE);
+        decoded.rejected.add_reason(SINGLE_LINE_HINT);
     }
     decoded.batch.metadata =
         families.into_iter().map(|(name, data)| (family_name(name, &data, openmetrics), data)).collect();
@@ -74,7 +79,7 @@ pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Res
 
 /// Returns whether input without newlines was probably several lines: it is only a comment, or an invalid
 /// sample with too many words.
-fn is_many_lines(bytes: &[u8], decoded: &Decoded) -> bool {
+fn looks_like_joined_lines(bytes: &[u8], decoded: &DecodedRequest) -> bool {
     let line = bytes.trim_ascii();
     let is_comment = line.starts_with(b"#") && !line.starts_with(b"# EOF");
     let words = line.split(u8::is_ascii_whitespace).count();
@@ -90,117 +95,126 @@ fn family_name(mut family: String, metadata: &MetricMetadata, openmetrics: bool)
     family
 }
 
-struct Reader<'a> {
-    options: &'a Options,
+struct TextParser<'a> {
+    options: &'a TextOptions,
     openmetrics: bool,
     /// Metadata in input order. The lines of a metric family are expected to be adjacent.
     families: Vec<(String, MetricMetadata)>,
-    decoded: Decoded,
+    decoded: DecodedRequest,
 }
 
-impl Reader<'_> {
+impl TextParser<'_> {
     /// Parses a line. Returns `Ok(Err(reason))` if the line is rejected, and `Ok(Ok(Some(reason)))` if only
     /// its exemplar is.
-    fn line(
+    fn parse_line(
         &mut self,
         line: &str,
-        allowance: &mut Allowance,
+        budget: &mut DecodeBudget,
     ) -> Result<Result<Option<String>, String>, Error> {
         if let Some(comment) = line.strip_prefix('#') {
-            self.comment(comment.trim_start(), allowance)?;
+            self.parse_comment(comment.trim_start(), budget)?;
             return Ok(Ok(None));
         }
         if line.is_empty() {
             return Ok(Ok(None));
         }
-        allowance.charge(size_of::<SeriesBatch>() + size_of::<Sample>() + 64)?;
+        budget.charge(size_of::<SeriesBatch>() + size_of::<Sample>() + 64)?;
         // Every series gets its own copy of the extra labels.
-        allowance.charge(self.options.extra.iter().map(|(name, value)| name.len() + value.len()).sum())?;
-        allowance.charge_items(line.len(), || line.matches('=').count())?;
-        Ok(self.sample(line).map(|(series, broken_exemplar)| {
+        budget
+            .charge(self.options.extra_labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+        budget.charge_items(line.len(), || line.matches('=').count())?;
+        Ok(self.parse_sample(line).map(|(series, exemplar_error)| {
             self.decoded.batch.series.push(series);
-            broken_exemplar
+            exemplar_error
         }))
     }
 
-    fn comment(&mut self, comment: &str, allowance: &mut Allowance) -> Result<(), Error> {
+    fn parse_comment(&mut self, comment: &str, budget: &mut DecodeBudget) -> Result<(), Error> {
         let Some((word, rest)) = comment.split_once(char::is_whitespace) else { return Ok(()) };
         if !matches!(word, "HELP" | "TYPE" | "UNIT") {
             return Ok(());
         }
-        let mut cursor = Cursor::new(rest.trim_start());
-        let Ok(family) = cursor.family() else { return Ok(()) };
+        let mut cursor = LineCursor::new(rest.trim_start());
+        let Ok(family) = cursor.read_family_name() else { return Ok(()) };
         let text = cursor.rest().trim();
         if self.families.last().is_none_or(|(last, _)| *last != family) {
-            allowance.charge(size_of::<(String, MetricMetadata)>() + family.len())?;
+            budget.charge(size_of::<(String, MetricMetadata)>() + family.len())?;
             self.families.push((family, MetricMetadata::default()));
         }
         let Some((_, metadata)) = self.families.last_mut() else { return Ok(()) };
         match word {
             "HELP" => metadata.help = unescape(text),
             "UNIT" => metadata.unit = text.to_owned(),
-            _ => metadata.kind = kind(text),
+            _ => metadata.kind = parse_metric_kind(text),
         }
         Ok(())
     }
 
     /// Parses a sample line. If the exemplar is invalid, returns the sample without it, together with the
     /// reason.
-    fn sample(&self, line: &str) -> Result<(SeriesBatch, Option<String>), String> {
-        let mut cursor = Cursor::new(line);
-        let mut owned: Vec<(String, String)> = Vec::new();
+    fn parse_sample(&self, line: &str) -> Result<(SeriesBatch, Option<String>), String> {
+        let mut cursor = LineCursor::new(line);
+        let mut owned_labels: Vec<(String, String)> = Vec::new();
         if !cursor.rest().starts_with('{') {
-            let name = Name::Metric.check(cursor.word("a metric name")?)?;
-            owned.push((METRIC_NAME.to_owned(), name.to_owned()));
+            let name = NameKind::Metric.validate(cursor.read_word("a metric name")?)?;
+            owned_labels.push((METRIC_NAME.to_owned(), name.to_owned()));
         }
         if cursor.rest().starts_with('{') {
-            cursor.labels(&mut owned)?;
+            cursor.read_labels(&mut owned_labels)?;
         }
-        let value = number(cursor.word("a value")?)?;
+        let value = parse_value(cursor.read_word("a value")?)?;
         let mut t_ms = self.options.now_ms;
         if !cursor.rest().is_empty() && !cursor.rest().starts_with('#') {
-            t_ms = self.time(cursor.word("a timestamp")?)?;
+            t_ms = self.parse_timestamp(cursor.read_word("a timestamp")?)?;
         }
-        let behind = cursor.rest();
-        let exemplar = behind.strip_prefix('#').map(str::trim_start).filter(|text| text.starts_with('{'));
-        if exemplar.is_none() && !behind.is_empty() {
-            return Err(format!("{:?} stands behind the sample", short(behind)));
+        let trailing = cursor.rest();
+        let exemplar = trailing.strip_prefix('#').map(str::trim_start).filter(|text| text.starts_with('{'));
+        if exemplar.is_none() && !trailing.is_empty() {
+            return Err(format!("unexpected {:?} after the sample", truncate_for_message(trailing)));
         }
-        let (exemplar, broken) = match exemplar.map(|text| exemplar_of(text, t_ms)) {
+        let (exemplar, exemplar_error) = match exemplar.map(|text| parse_exemplar(text, t_ms)) {
             Some(Ok(exemplar)) => (Some(exemplar), None),
             Some(Err(reason)) => (None, Some(reason)),
             None => (None, None),
         };
-        for (name, value) in &self.options.extra {
-            owned.retain(|(n, _)| n != name);
-            owned.push((name.clone(), value.clone()));
+        for (name, value) in &self.options.extra_labels {
+            owned_labels.retain(|(n, _)| n != name);
+            owned_labels.push((name.clone(), value.clone()));
         }
-        let mut pairs: Vec<_> = owned.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let labels = series_labels(&mut pairs)?;
+        let mut pairs: Vec<_> =
+            owned_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let labels = build_series_labels(&mut pairs)?;
         let samples = vec![Sample::float(t_ms, value)];
-        Ok((SeriesBatch { labels, samples, exemplars: exemplar.into_iter().collect(), delta: false }, broken))
+        Ok((
+            SeriesBatch { labels, samples, exemplars: exemplar.into_iter().collect(), delta: false },
+            exemplar_error,
+        ))
     }
 
-    fn time(&self, text: &str) -> Result<i64, String> {
+    fn parse_timestamp(&self, text: &str) -> Result<i64, String> {
         if self.openmetrics {
-            return seconds(text);
+            return parse_seconds_as_ms(text);
         }
-        text.parse().map_err(|_| format!("timestamp {:?} is not a whole number of milliseconds", short(text)))
+        text.parse().map_err(|_| {
+            format!("timestamp {:?} is not an integer number of milliseconds", truncate_for_message(text))
+        })
     }
 }
 
-fn exemplar_of(text: &str, t_ms: i64) -> Result<Exemplar, String> {
-    let mut cursor = Cursor::new(text);
-    let mut owned = Vec::new();
-    cursor.labels(&mut owned)?;
-    let value = number(cursor.word("its value")?)?;
+fn parse_exemplar(text: &str, t_ms: i64) -> Result<Exemplar, String> {
+    let mut cursor = LineCursor::new(text);
+    let mut owned_labels = Vec::new();
+    cursor.read_labels(&mut owned_labels)?;
+    let value = parse_value(cursor.read_word("a value")?)?;
     // Exemplar timestamps are always in seconds, even outside OpenMetrics.
-    let t_ms = if cursor.rest().is_empty() { t_ms } else { seconds(cursor.word("its time")?)? };
-    let mut pairs: Vec<_> = owned.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    Ok(Exemplar { labels: plain_labels(&mut pairs)?, t_ms, value })
+    let t_ms =
+        if cursor.rest().is_empty() { t_ms } else { parse_seconds_as_ms(cursor.read_word("a timestamp")?)? };
+    let mut pairs: Vec<_> =
+        owned_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    Ok(Exemplar { labels: build_labels(&mut pairs)?, t_ms, value })
 }
 
-fn kind(word: &str) -> MetricKind {
+fn parse_metric_kind(word: &str) -> MetricKind {
     match word {
         "counter" => MetricKind::Counter,
         "gauge" => MetricKind::Gauge,
@@ -215,27 +229,27 @@ fn kind(word: &str) -> MetricKind {
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::{Labels, Value};
+    use tricord_model::{Labels, SampleValue};
 
     use super::*;
 
-    fn read(text: &str) -> Decoded {
-        let options = Options { now_ms: 7, ..Options::default() };
-        decode(text.as_bytes(), &options, &mut Allowance::new(1 << 20)).unwrap()
+    fn decode_text(text: &str) -> DecodedRequest {
+        let options = TextOptions { now_ms: 7, ..TextOptions::default() };
+        decode(text.as_bytes(), &options, &mut DecodeBudget::new(1 << 20)).unwrap()
     }
 
     #[track_caller]
     fn check(line: &str, pairs: &[(&str, &str)], t_ms: i64, value: f64) {
-        let decoded = read(line);
-        assert_eq!(decoded.rejected, super::super::Rejected::default());
+        let decoded = decode_text(line);
+        assert_eq!(decoded.rejected, super::super::Rejections::default());
         let series = &decoded.batch.series[0];
         assert_eq!(series.labels, Labels::from_pairs(pairs.iter().copied()));
-        let Value::Float(read) = series.samples[0].value else { panic!("a float was expected") };
-        assert_eq!((series.samples[0].t_ms, read.to_bits()), (t_ms, value.to_bits()));
+        let SampleValue::Float(actual) = series.samples[0].value else { panic!("expected a float") };
+        assert_eq!((series.samples[0].t_ms, actual.to_bits()), (t_ms, value.to_bits()));
     }
 
     #[test]
-    fn samples_in_all_their_forms() {
+    fn parses_all_sample_forms() {
         check("up 1", &[("__name__", "up")], 7, 1.0);
         check("up{} 1 1700000000000", &[("__name__", "up")], 1_700_000_000_000, 1.0);
         check("up { a = \"b\" , } -0 -5\r\n", &[("__name__", "up"), ("a", "b")], -5, -0.0);
@@ -251,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn broken_lines_are_named_and_the_rest_is_kept() {
-        let decoded = read(
+    fn reports_invalid_lines_and_keeps_valid_ones() {
+        let decoded = decode_text(
             "good 1\nup\nup{a=\"b} 1\nup{a=b} 1\nup x\nup 1 2 3\nup{a=\"1\",a=\"2\"} 1\nup 1e400\ngood 2",
         );
         assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 7));
@@ -264,10 +278,10 @@ mod tests {
     }
 
     #[test]
-    fn comments_become_metadata_and_exemplars_stay() {
+    fn parses_metadata_and_exemplars() {
         let text = "# HELP a counts \\\\ things\n# TYPE a counter\n# UNIT a seconds\n# just words\n\
                     a_total{x=\"y\"} 3 # {trace_id=\"ab\"} 0.5 12.5\n# TYPE b histogram\n# EOF";
-        let decoded = read(text);
+        let decoded = decode_text(text);
         let expected = MetricMetadata {
             kind: MetricKind::Counter,
             unit: "seconds".into(),
@@ -281,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_need_quotes_are_refused_without() {
+    fn rejects_unquoted_names_that_need_quotes() {
         for line in [
             "room-temperature 21",
             "2xx 5",
@@ -291,10 +305,10 @@ mod tests {
             "up{a:b=\"c\"} 1",
             "up{=\"c\"} 1",
         ] {
-            let decoded = read(line);
+            let decoded = decode_text(line);
             assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (0, 1), "{line}");
         }
-        let reason = &read("room-temperature 21").rejected.reasons[0];
+        let reason = &decode_text("room-temperature 21").rejected.reasons[0];
         assert!(reason.contains(r#"as {"room-temperature"}"#), "{reason}");
         check("job:up:sum 1", &[("__name__", "job:up:sum")], 7, 1.0);
         check(
@@ -306,73 +320,78 @@ mod tests {
     }
 
     #[test]
-    fn lost_line_ends_are_noticed() {
+    fn detects_stripped_newlines() {
         let lines =
             ["# HELP oven_celsius How hot it is.", "# TYPE oven_celsius gauge", "oven_celsius 210", "pans 5"];
-        for kept in [&lines[..], &lines[2..], &lines[..1], &lines[1..3]] {
-            let decoded = read(&kept.concat());
+        for subset in [&lines[..], &lines[2..], &lines[..1], &lines[1..3]] {
+            let decoded = decode_text(&subset.concat());
             assert!(decoded.batch.series.is_empty() && decoded.batch.metadata.is_empty(), "{decoded:?}");
-            assert!(decoded.rejected.samples > 0, "{kept:?}");
+            assert!(decoded.rejected.samples > 0, "{subset:?}");
         }
-        assert!(read(&lines.concat()).rejected.reasons[0].contains("--data-binary"));
+        assert!(decode_text(&lines.concat()).rejected.reasons[0].contains("--data-binary"));
         // A carriage return separates lines if there is no newline, and is whitespace otherwise.
-        for end in ["\r", "\r\n", "\n"] {
-            let decoded = read(&lines.join(end));
-            assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{end:?}");
+        for separator in ["\r", "\r\n", "\n"] {
+            let decoded = decode_text(&lines.join(separator));
+            assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{separator:?}");
             assert_eq!(decoded.batch.metadata[0].1.help, "How hot it is.");
         }
-        assert_eq!(read("# EOF").rejected, super::super::Rejected::default());
+        assert_eq!(decode_text("# EOF").rejected, super::super::Rejections::default());
     }
 
     #[test]
-    fn texts_are_read_as_editors_save_them() {
+    fn accepts_byte_order_marks_and_utf16() {
         let text = "\u{feff}oven{room=\"küche\"}\u{a0}210\r\n\u{feff}pans 5\u{202f}\r\n";
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let read = |bytes: &[u8]| decode(bytes, &Options::default(), &mut Allowance::new(1 << 20));
-        for bytes in [text.as_bytes(), &little, &big] {
-            let decoded = read(bytes).unwrap();
+        let utf16_le: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16_be: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let decode_bytes =
+            |bytes: &[u8]| decode(bytes, &TextOptions::default(), &mut DecodeBudget::new(1 << 20));
+        for bytes in [text.as_bytes(), &utf16_le, &utf16_be] {
+            let decoded = decode_bytes(bytes).unwrap();
             assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{decoded:?}");
             assert_eq!(decoded.batch.series[0].labels.get("room"), Some("küche"));
         }
         // UTF-16 without a byte order mark, truncated UTF-16 and UTF-32 are rejected.
-        let four: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
-        for bytes in [&little[2..], &big[2..], &little[..9], &four] {
-            assert!(read(bytes).is_err_and(|error| error.to_string().contains("UTF-8")));
+        let utf32_le: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
+        for bytes in [&utf16_le[2..], &utf16_be[2..], &utf16_le[..9], &utf32_le] {
+            assert!(decode_bytes(bytes).is_err_and(|error| error.to_string().contains("UTF-8")));
         }
     }
 
     #[test]
-    fn a_lone_surrogate_in_utf16_is_replaced() {
+    fn replaces_lone_utf16_surrogate() {
         let units = "\u{feff}up{note=\"".encode_utf16().chain([0xd83d]).chain("\"} 1\n".encode_utf16());
         let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
-        let decoded = decode(&bytes, &Options::default(), &mut Allowance::new(1 << 20)).unwrap();
+        let decoded = decode(&bytes, &TextOptions::default(), &mut DecodeBudget::new(1 << 20)).unwrap();
         assert_eq!(decoded.batch.series[0].labels.get("note"), Some("\u{fffd}"));
     }
 
     #[test]
     fn extra_labels_and_long_label_lists_are_charged() {
-        let is_too_large = |text: String, options: &Options| {
-            matches!(decode(text.as_bytes(), options, &mut Allowance::new(1 << 20)), Err(Error::TooLarge(_)))
+        let is_too_large = |text: String, options: &TextOptions| {
+            matches!(
+                decode(text.as_bytes(), options, &mut DecodeBudget::new(1 << 20)),
+                Err(Error::TooLarge(_))
+            )
         };
-        let extra = vec![("a".to_owned(), "x".repeat(10_000))];
-        assert!(is_too_large("up 1\n".repeat(200), &Options { extra, ..Options::default() }));
-        assert!(is_too_large(format!("up{{{}}} 1\n", "a=\"\",".repeat(20_000)), &Options::default()));
+        let extra_labels = vec![("a".to_owned(), "x".repeat(10_000))];
+        assert!(is_too_large("up 1\n".repeat(200), &TextOptions { extra_labels, ..TextOptions::default() }));
+        assert!(is_too_large(format!("up{{{}}} 1\n", "a=\"\",".repeat(20_000)), &TextOptions::default()));
     }
 
     #[test]
-    fn curled_quotes_are_named() {
+    fn reports_curly_quotes() {
         for line in ["up{a=“b”} 1", "up{a=\"b”} 1", "up{“a”=\"b\"} 1", "up{a=„b“} 1"] {
-            let reason = &read(line).rejected.reasons[0];
-            assert!(reason.contains("curled"), "{line}: {reason}");
+            let reason = &decode_text(line).rejected.reasons[0];
+            assert!(reason.contains("curly"), "{line}: {reason}");
         }
         check("up{a=\"“b”\"} 1", &[("__name__", "up"), ("a", "“b”")], 7, 1.0);
     }
 
     #[test]
-    fn a_broken_exemplar_does_not_take_its_sample_along() {
-        let decoded =
-            read("a_total 3 # {trace_id=\"ab\" 0.5\na_total{x=\"y\"} 4 # {trace_id=\"ab\"} much\n# EOF\n");
+    fn invalid_exemplar_keeps_its_sample() {
+        let decoded = decode_text(
+            "a_total 3 # {trace_id=\"ab\" 0.5\na_total{x=\"y\"} 4 # {trace_id=\"ab\"} much\n# EOF\n",
+        );
         assert_eq!(
             (decoded.batch.series.len(), decoded.rejected.samples, decoded.rejected.exemplars),
             (2, 0, 2)
@@ -381,9 +400,10 @@ mod tests {
     }
 
     #[test]
-    fn extra_labels_win() {
-        let options = Options { extra: vec![("job".into(), "mine".into())], ..Options::default() };
-        let decoded = decode(b"up{job=\"theirs\"} 1", &options, &mut Allowance::new(1000)).unwrap();
+    fn extra_labels_override_parsed_labels() {
+        let options =
+            TextOptions { extra_labels: vec![("job".into(), "mine".into())], ..TextOptions::default() };
+        let decoded = decode(b"up{job=\"theirs\"} 1", &options, &mut DecodeBudget::new(1000)).unwrap();
         assert_eq!(decoded.batch.series[0].labels.get("job"), Some("mine"));
     }
 }

@@ -24,8 +24,8 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use prost::Message;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::labels::short;
-use super::{Allowance, Decoded};
+use super::labels::truncate_for_message;
+use super::{DecodeBudget, DecodedRequest};
 use crate::error::Error;
 
 pub use json::decode as decode_json;
@@ -33,7 +33,7 @@ pub use protobuf::decode as decode_protobuf;
 
 /// A Zipkin span, independent of its encoding. Times are in microseconds, and zero means absent.
 #[derive(Debug, Default)]
-struct Sent {
+struct ZipkinSpan {
     trace_id: [u8; 16],
     id: [u8; 8],
     parent: [u8; 8],
@@ -41,15 +41,15 @@ struct Sent {
     name: String,
     start_us: u64,
     duration_us: u64,
-    local: Endpoint,
-    remote: Endpoint,
+    local: ZipkinEndpoint,
+    remote: ZipkinEndpoint,
     annotations: Vec<(u64, String)>,
     tags: Vec<(String, Any)>,
 }
 
 /// The local or remote side of a call.
 #[derive(Debug, Default)]
-struct Endpoint {
+struct ZipkinEndpoint {
     service: String,
     address: Option<IpAddr>,
     port: u16,
@@ -57,51 +57,51 @@ struct Endpoint {
 
 /// The origin of a span: its service, and the name and version of its instrumentation scope.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-struct Source {
+struct SpanSource {
     service: String,
     scope: (String, String),
 }
 
 /// Validates and converts spans, and collects them into a request.
-struct Spans<'a> {
-    allowance: &'a mut Allowance,
-    decoded: Decoded,
-    /// Spans without a timestamp, which [`Spans::finish`] adds to `decoded`.
+struct SpanCollector<'a> {
+    budget: &'a mut DecodeBudget,
+    decoded: DecodedRequest,
+    /// Spans without a timestamp, which [`SpanCollector::finish`] adds to `decoded`.
     fragments: Vec<SpanRecord>,
     /// The encoded resource and scope of each source, so that they are encoded only once.
-    sources: HashMap<Source, (Bytes, Bytes)>,
+    sources: HashMap<SpanSource, (Bytes, Bytes)>,
 }
 
-impl<'a> Spans<'a> {
-    fn new(allowance: &'a mut Allowance) -> Self {
-        Self { allowance, decoded: Decoded::default(), fragments: Vec::new(), sources: HashMap::new() }
+impl<'a> SpanCollector<'a> {
+    fn new(budget: &'a mut DecodeBudget) -> Self {
+        Self { budget, decoded: DecodedRequest::default(), fragments: Vec::new(), sources: HashMap::new() }
     }
 
     /// Adds a span, or counts it as rejected if it is invalid.
-    fn take(&mut self, span: Result<Sent, String>) -> Result<(), Error> {
-        match span.and_then(checked) {
-            Ok(span) => self.keep(span),
+    fn push(&mut self, span: Result<ZipkinSpan, String>) -> Result<(), Error> {
+        match span.and_then(validate_ids) {
+            Ok(span) => self.push_valid(span),
             Err(reason) => {
                 self.decoded.rejected.spans += 1;
-                self.decoded.rejected.reason(reason);
+                self.decoded.rejected.add_reason(reason);
                 Ok(())
             }
         }
     }
 
-    fn keep(&mut self, sent: Sent) -> Result<(), Error> {
-        let (trace_id, span_id) = (TraceId(sent.trace_id), sent.id);
-        let (source, span) = translated(sent);
+    fn push_valid(&mut self, zipkin_span: ZipkinSpan) -> Result<(), Error> {
+        let (trace_id, span_id) = (TraceId(zipkin_span.trace_id), zipkin_span.id);
+        let (source, span) = to_otlp(zipkin_span);
         let (start_ns, end_ns) = (span.start_time_unix_nano, span.end_time_unix_nano);
         let span = span.encode_to_vec();
-        self.allowance.charge(size_of::<SpanRecord>() + span.len())?;
+        self.budget.charge(size_of::<SpanRecord>() + span.len())?;
         let (resource, scope) = match self.sources.get(&source) {
-            Some(known) => known.clone(),
+            Some(cached) => cached.clone(),
             None => {
-                let new = encoded(&source);
-                self.allowance.charge(2 * size_of::<Source>() + 2 * (new.0.len() + new.1.len()))?;
-                self.sources.insert(source, new.clone());
-                new
+                let encoded = encode_source(&source);
+                self.budget.charge(2 * size_of::<SpanSource>() + 2 * (encoded.0.len() + encoded.1.len()))?;
+                self.sources.insert(source, encoded.clone());
+                encoded
             }
         };
         let records = if start_ns == 0 { &mut self.fragments } else { &mut self.decoded.batch.spans };
@@ -120,7 +120,7 @@ impl<'a> Spans<'a> {
     }
 
     /// Returns the spans of a request that arrived at `arrival_ns`.
-    fn finish(mut self, arrival_ns: u64) -> Result<Decoded, Error> {
+    fn finish(mut self, arrival_ns: u64) -> Result<DecodedRequest, Error> {
         if !self.fragments.is_empty() {
             fragments::merge(self.fragments, &mut self.decoded.batch.spans, arrival_ns)
                 .map_err(|error| Error::Internal(format!("cannot merge span fragments: {error}")))?;
@@ -130,13 +130,13 @@ impl<'a> Spans<'a> {
 }
 
 /// Rejects a span whose trace ID or span ID is missing or all zeros.
-fn checked(span: Sent) -> Result<Sent, String> {
-    let refused = |why: &str| Err(format!("span {:?} {why}", short(&span.name)));
+fn validate_ids(span: ZipkinSpan) -> Result<ZipkinSpan, String> {
+    let reject = |reason: &str| Err(format!("span {:?} {reason}", truncate_for_message(&span.name)));
     if span.trace_id == [0; 16] {
-        return refused("has no trace id of 16 or 32 hex digits that are not all zero");
+        return reject("has an invalid trace ID; expected 16 or 32 hex digits, not all zero");
     }
     if span.id == [0; 8] {
-        return refused("has no id of 16 hex digits that are not all zero");
+        return reject("has an invalid span ID; expected 16 hex digits, not all zero");
     }
     Ok(span)
 }
@@ -145,12 +145,12 @@ fn attribute(key: &str, value: Any) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-fn text(key: &str, value: &str) -> Option<KeyValue> {
+fn string_attribute(key: &str, value: &str) -> Option<KeyValue> {
     (!value.is_empty()).then(|| attribute(key, Any::StringValue(value.to_owned())))
 }
 
 /// Returns the `network.<side>.address` and `network.<side>.port` attributes of an endpoint.
-fn network(side: &str, endpoint: &Endpoint) -> impl Iterator<Item = KeyValue> {
+fn network_attributes(side: &str, endpoint: &ZipkinEndpoint) -> impl Iterator<Item = KeyValue> {
     let address = endpoint
         .address
         .map(|address| attribute(&format!("network.{side}.address"), Any::StringValue(address.to_string())));
@@ -160,31 +160,31 @@ fn network(side: &str, endpoint: &Endpoint) -> impl Iterator<Item = KeyValue> {
 }
 
 /// Returns the encoded resource and scope of a source.
-fn encoded(source: &Source) -> (Bytes, Bytes) {
-    let attributes = text("service.name", &source.service).into_iter().collect();
+fn encode_source(source: &SpanSource) -> (Bytes, Bytes) {
+    let attributes = string_attribute("service.name", &source.service).into_iter().collect();
     let resource = Resource { attributes, ..Resource::default() };
     let (name, version) = source.scope.clone();
     let scope = InstrumentationScope { name, version, ..InstrumentationScope::default() };
     (resource.encode_to_vec().into(), scope.encode_to_vec().into())
 }
 
-fn shown(value: &Any) -> Cow<'_, str> {
+fn tag_to_string(value: &Any) -> Cow<'_, str> {
     match value {
         Any::StringValue(text) => text.into(),
-        Any::BoolValue(truth) => truth.to_string().into(),
+        Any::BoolValue(flag) => flag.to_string().into(),
         Any::IntValue(number) => number.to_string().into(),
         Any::DoubleValue(number) => number.to_string().into(),
         _ => "".into(),
     }
 }
 
-fn translated(sent: Sent) -> (Source, Span) {
+fn to_otlp(zipkin_span: ZipkinSpan) -> (SpanSource, Span) {
     let nanos = |us: u64| us.saturating_mul(1000);
-    let mut source = Source { service: sent.local.service.clone(), ..Source::default() };
-    let (mut status, mut attributes) = (Status::default(), Vec::with_capacity(sent.tags.len() + 4));
-    for (key, value) in sent.tags {
-        let shown = shown(&value);
-        match (key.as_str(), shown.as_ref()) {
+    let mut source = SpanSource { service: zipkin_span.local.service.clone(), ..SpanSource::default() };
+    let (mut status, mut attributes) = (Status::default(), Vec::with_capacity(zipkin_span.tags.len() + 4));
+    for (key, value) in zipkin_span.tags {
+        let tag_text = tag_to_string(&value);
+        match (key.as_str(), tag_text.as_ref()) {
             ("error", text) if text != "false" => {
                 status.code = StatusCode::Error.into();
                 status.message = if text == "true" { String::new() } else { text.to_owned() };
@@ -195,27 +195,27 @@ fn translated(sent: Sent) -> (Source, Span) {
             ("otel.scope.name" | "otel.library.name", text) => source.scope.0 = text.to_owned(),
             ("otel.scope.version" | "otel.library.version", text) => source.scope.1 = text.to_owned(),
             _ => {
-                drop(shown);
+                drop(tag_text);
                 attributes.push(attribute(&key, value));
             }
         }
     }
-    attributes.extend(network("local", &sent.local));
-    attributes.extend(text("peer.service", &sent.remote.service));
-    attributes.extend(network("peer", &sent.remote));
+    attributes.extend(network_attributes("local", &zipkin_span.local));
+    attributes.extend(string_attribute("peer.service", &zipkin_span.remote.service));
+    attributes.extend(network_attributes("peer", &zipkin_span.remote));
     let event =
         |(time_us, name): (u64, String)| Event { time_unix_nano: nanos(time_us), name, ..Event::default() };
-    let is_root = sent.parent == [0; 8] || sent.parent == sent.id;
+    let is_root = zipkin_span.parent == [0; 8] || zipkin_span.parent == zipkin_span.id;
     let span = Span {
-        trace_id: sent.trace_id.to_vec(),
-        span_id: sent.id.to_vec(),
-        parent_span_id: if is_root { vec![] } else { sent.parent.to_vec() },
-        name: sent.name,
-        kind: sent.kind.into(),
-        start_time_unix_nano: nanos(sent.start_us),
-        end_time_unix_nano: nanos(sent.start_us.saturating_add(sent.duration_us)),
+        trace_id: zipkin_span.trace_id.to_vec(),
+        span_id: zipkin_span.id.to_vec(),
+        parent_span_id: if is_root { vec![] } else { zipkin_span.parent.to_vec() },
+        name: zipkin_span.name,
+        kind: zipkin_span.kind.into(),
+        start_time_unix_nano: nanos(zipkin_span.start_us),
+        end_time_unix_nano: nanos(zipkin_span.start_us.saturating_add(zipkin_span.duration_us)),
         attributes,
-        events: sent.annotations.into_iter().map(event).collect(),
+        events: zipkin_span.annotations.into_iter().map(event).collect(),
         status: (status != Status::default()).then_some(status),
         ..Span::default()
     };

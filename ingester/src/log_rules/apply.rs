@@ -5,136 +5,155 @@ use std::sync::Arc;
 use prometheus_client::metrics::counter::Counter;
 use tricord_model::{LogRow, Tenant};
 
-use super::mask::{HashKey, Mask};
-use super::matching::Matching;
-use super::relabel::Relabel;
-use super::sample::Sample;
+use super::mask::{HashKey, RegexMask};
+use super::matching::RecordMatcher;
+use super::relabel::RelabelAction;
+use super::sample::RecordSampler;
 use super::{LogRules, file};
-use crate::decode::Allowance;
-use crate::decode::logs::Records;
-use crate::outcome::Rejected;
+use crate::decode::DecodeBudget;
+use crate::decode::logs::RecordSink;
+use crate::outcome::Rejections;
 
 /// A rule, shared by all requests.
 #[derive(Debug)]
-pub(super) struct Rule {
+pub(super) struct CompiledRule {
     pub(super) name: String,
     tenants: Vec<Tenant>,
-    pub(super) action: Action,
+    pub(super) action: RuleAction,
     /// Number of records that the rule has dropped or changed.
     pub(super) records: Counter,
 }
 
 #[derive(Debug)]
-pub(super) enum Action {
+pub(super) enum RuleAction {
     Drop,
-    Keep(Sample),
-    Mask(Mask),
-    Relabel(Relabel),
+    Keep(RecordSampler),
+    Mask(RegexMask),
+    Relabel(RelabelAction),
 }
 
 /// A rule with its per-request state.
 #[derive(Clone, Debug)]
-pub(super) struct Step {
-    pub(super) rule: Arc<Rule>,
+pub(super) struct RuleStep {
+    pub(super) rule: Arc<CompiledRule>,
     /// `None` if the rule matches all records.
-    matching: Option<Matching>,
+    matcher: Option<RecordMatcher>,
     /// Whether the rule applies to the request's tenant.
     is_active: bool,
 }
 
-impl Rule {
+impl CompiledRule {
     /// Returns whether the rule applies to a tenant. The self-monitoring tenant is exempt unless the rule
     /// names it.
-    pub(super) fn concerns(&self, tenant: &Tenant) -> bool {
-        if self.tenants.is_empty() { tenant.as_str() != Tenant::OWN } else { self.tenants.contains(tenant) }
+    pub(super) fn applies_to(&self, tenant: &Tenant) -> bool {
+        if self.tenants.is_empty() {
+            tenant.as_str() != Tenant::SELF_MONITORING
+        } else {
+            self.tenants.contains(tenant)
+        }
     }
 }
 
-impl Action {
-    fn new(written: file::Action, rule: &str, key: Option<&HashKey>) -> Result<Self, String> {
-        Ok(match written {
-            file::Action::Drop => Self::Drop,
-            file::Action::Keep(share) => Self::Keep(Sample::new(share, rule)?),
-            file::Action::Mask(mask) => Self::Mask(Mask::new(mask, key)?),
-            file::Action::SetLabels(labels) => Self::Relabel(Relabel::set(labels)?),
-            file::Action::RenameLabels(names) => Self::Relabel(Relabel::rename(names)?),
-            file::Action::DropLabels(names) => Self::Relabel(Relabel::of(names, Relabel::Drop)?),
-            file::Action::LabelsToMetadata(names) => Self::Relabel(Relabel::of(names, Relabel::ToMetadata)?),
-            file::Action::MetadataToLabels(names) => Self::Relabel(Relabel::of(names, Relabel::ToLabels)?),
+impl RuleAction {
+    fn new(config: file::ActionConfig, rule: &str, key: Option<&HashKey>) -> Result<Self, String> {
+        Ok(match config {
+            file::ActionConfig::Drop => Self::Drop,
+            file::ActionConfig::Keep(ratio) => Self::Keep(RecordSampler::new(ratio, rule)?),
+            file::ActionConfig::Mask(mask) => Self::Mask(RegexMask::new(mask, key)?),
+            file::ActionConfig::SetLabels(labels) => Self::Relabel(RelabelAction::set(labels)?),
+            file::ActionConfig::RenameLabels(names) => Self::Relabel(RelabelAction::rename(names)?),
+            file::ActionConfig::DropLabels(names) => {
+                Self::Relabel(RelabelAction::from_names(names, RelabelAction::Drop)?)
+            }
+            file::ActionConfig::LabelsToMetadata(names) => {
+                Self::Relabel(RelabelAction::from_names(names, RelabelAction::ToMetadata)?)
+            }
+            file::ActionConfig::MetadataToLabels(names) => {
+                Self::Relabel(RelabelAction::from_names(names, RelabelAction::ToLabels)?)
+            }
         })
     }
 }
 
-impl Step {
-    pub(super) fn new(written: file::Rule, key: Option<&HashKey>) -> Result<Self, String> {
-        let tenants = written.tenants.iter().map(|name| Tenant::new(name)).collect::<Result<_, _>>();
-        let rule = Rule {
+impl RuleStep {
+    pub(super) fn new(config: file::RuleConfig, key: Option<&HashKey>) -> Result<Self, String> {
+        let tenants = config.tenants.iter().map(|name| Tenant::new(name)).collect::<Result<_, _>>();
+        let rule = CompiledRule {
             tenants: tenants.map_err(|error| error.to_string())?,
-            action: Action::new(written.action, &written.name, key)?,
-            name: written.name,
+            action: RuleAction::new(config.action, &config.name, key)?,
+            name: config.name,
             records: Counter::default(),
         };
-        let matching = written.matching.as_deref().map(Matching::new).transpose()?;
-        Ok(Self { rule: Arc::new(rule), matching, is_active: false })
+        let matcher = config.matching.as_deref().map(RecordMatcher::new).transpose()?;
+        Ok(Self { rule: Arc::new(rule), matcher, is_active: false })
     }
 }
 
 /// A sink that applies the rules to a request's records and forwards the records that remain.
-pub(crate) struct Ruled<'s> {
+pub(crate) struct RuleSink<'s> {
     rules: &'s LogRules,
-    steps: Vec<Step>,
-    out: Out<'s>,
+    steps: Vec<RuleStep>,
+    downstream: DownstreamSink<'s>,
 }
 
 /// The sink that follows the rules, and the state that all rules share during a request.
-struct Out<'s> {
-    sink: &'s mut dyn Records,
+struct DownstreamSink<'s> {
+    sink: &'s mut dyn RecordSink,
     /// Limits the bytes that rules generate, because a replacement can be longer than the original value.
-    allowance: Allowance,
-    rejected: Rejected,
-    /// Whether the current record came from [`Records::record_document`].
+    budget: DecodeBudget,
+    rejected: Rejections,
+    /// Whether the current record came from [`RecordSink::push_document`].
     is_document: bool,
 }
 
-impl<'s> Ruled<'s> {
+impl<'s> RuleSink<'s> {
     /// Creates a sink that applies a tenant's rules and forwards to `sink`. The rules may generate up to
     /// `limit` bytes.
-    pub(crate) fn new(rules: &'s LogRules, tenant: &Tenant, sink: &'s mut dyn Records, limit: usize) -> Self {
-        let spare = rules.spare.lock().pop();
-        let mut steps = spare.unwrap_or_else(|| rules.steps.clone());
+    pub(crate) fn new(
+        rules: &'s LogRules,
+        tenant: &Tenant,
+        sink: &'s mut dyn RecordSink,
+        limit: usize,
+    ) -> Self {
+        let pooled = rules.step_pool.lock().pop();
+        let mut steps = pooled.unwrap_or_else(|| rules.steps.clone());
         for step in &mut steps {
-            step.is_active = step.rule.concerns(tenant);
+            step.is_active = step.rule.applies_to(tenant);
         }
-        let out =
-            Out { sink, allowance: Allowance::new(limit), rejected: Rejected::default(), is_document: false };
-        Self { rules, steps, out }
+        let downstream = DownstreamSink {
+            sink,
+            budget: DecodeBudget::new(limit),
+            rejected: Rejections::default(),
+            is_document: false,
+        };
+        Self { rules, steps, downstream }
     }
 
     /// Returns the rejections since the previous call.
-    pub(crate) fn take_rejected(&mut self) -> Rejected {
-        std::mem::take(&mut self.out.rejected)
+    pub(crate) fn take_rejected(&mut self) -> Rejections {
+        std::mem::take(&mut self.downstream.rejected)
     }
 }
 
-impl Drop for Ruled<'_> {
+impl Drop for RuleSink<'_> {
     fn drop(&mut self) {
-        self.rules.spare.lock().push(std::mem::take(&mut self.steps));
+        self.rules.step_pool.lock().push(std::mem::take(&mut self.steps));
     }
 }
 
-impl Records for Ruled<'_> {
-    fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        self.out.is_document = false;
-        apply(&mut self.steps, stream, row, &mut self.out)
+impl RecordSink for RuleSink<'_> {
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.downstream.is_document = false;
+        apply_rules(&mut self.steps, stream, row, &mut self.downstream)
     }
 
-    fn record_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        self.out.is_document = true;
-        apply(&mut self.steps, stream, row, &mut self.out)
+    fn push_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.downstream.is_document = true;
+        apply_rules(&mut self.steps, stream, row, &mut self.downstream)
     }
 
     fn buffered_bytes(&self) -> usize {
-        self.out.sink.buffered_bytes()
+        self.downstream.sink.buffered_bytes()
     }
 }
 
@@ -142,42 +161,47 @@ impl Records for Ruled<'_> {
 ///
 /// A changed record is passed to the remaining steps in a recursive call, so that its strings can be borrowed
 /// instead of copied.
-fn apply(mut steps: &mut [Step], stream: &[(&str, &str)], row: &LogRow<'_>, out: &mut Out<'_>) -> bool {
-    while let Some((step, behind)) = std::mem::take(&mut steps).split_first_mut() {
-        steps = behind;
-        if !step.is_active || step.matching.as_mut().is_some_and(|matching| !matching.takes(stream, row)) {
+fn apply_rules(
+    mut steps: &mut [RuleStep],
+    stream: &[(&str, &str)],
+    row: &LogRow<'_>,
+    downstream: &mut DownstreamSink<'_>,
+) -> bool {
+    while let Some((step, remaining)) = std::mem::take(&mut steps).split_first_mut() {
+        steps = remaining;
+        if !step.is_active || step.matcher.as_mut().is_some_and(|matcher| !matcher.matches(stream, row)) {
             continue;
         }
-        let Rule { action, records, .. } = &*step.rule;
+        let CompiledRule { action, records, .. } = &*step.rule;
         match action {
-            Action::Keep(sample) if sample.keeps(stream, row) => {}
-            Action::Drop | Action::Keep(_) => {
+            RuleAction::Keep(sample) if sample.should_keep(stream, row) => {}
+            RuleAction::Drop | RuleAction::Keep(_) => {
                 records.inc();
                 // The client sees a dropped record as accepted.
                 return true;
             }
-            Action::Mask(mask) => {
-                let masked = match mask.run(stream, row, out.is_document, &mut out.allowance) {
+            RuleAction::Mask(mask) => {
+                let masked = match mask.apply(stream, row, downstream.is_document, &mut downstream.budget) {
                     Ok(masked) if masked.is_empty() => continue,
                     Ok(masked) => masked,
                     Err(error) => {
-                        out.rejected.records += 1;
-                        out.rejected.reason(error.to_string());
+                        downstream.rejected.records += 1;
+                        downstream.rejected.add_reason(error.to_string());
                         return false;
                     }
                 };
                 records.inc();
                 let metadata = masked.metadata(row.metadata);
                 let row = LogRow { line: masked.line(row.line), metadata: &metadata, time_ns: row.time_ns };
-                return apply(steps, &masked.stream(stream), &row, out);
+                return apply_rules(steps, &masked.stream(stream), &row, downstream);
             }
-            Action::Relabel(relabel) => {
-                let Some(changed) = relabel.run(stream, row.metadata) else { continue };
+            RuleAction::Relabel(relabel) => {
+                let Some(changed) = relabel.apply(stream, row.metadata) else { continue };
                 records.inc();
                 let row = LogRow { metadata: &changed.metadata, ..*row };
-                return apply(steps, &changed.stream, &row, out);
+                return apply_rules(steps, &changed.stream, &row, downstream);
             }
         }
     }
-    out.sink.record(stream, row)
+    downstream.sink.push_record(stream, row)
 }

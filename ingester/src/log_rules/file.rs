@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::decode::labels::short;
+use crate::decode::labels::truncate_for_message;
 
 /// The location of the hash key. The rule file never contains the key itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum KeySource {
 
 /// A rule file. Its rules are deserialized later, one by one, so that an error can name the invalid rule.
 #[derive(Debug)]
-pub(super) struct File {
+pub(super) struct RuleFile {
     pub(super) hash_key: Option<KeySource>,
     pub(super) rules: Vec<Value>,
 }
@@ -27,22 +27,22 @@ pub(super) struct File {
 /// A rule as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Rule {
+pub(super) struct RuleConfig {
     pub(super) name: String,
     #[serde(default)]
     pub(super) tenants: Vec<String>,
     #[serde(rename = "match")]
     pub(super) matching: Option<String>,
-    pub(super) action: Action,
+    pub(super) action: ActionConfig,
 }
 
 /// A rule's action as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Action {
+pub(super) enum ActionConfig {
     Drop,
     Keep(f64),
-    Mask(Mask),
+    Mask(MaskConfig),
     SetLabels(BTreeMap<String, String>),
     RenameLabels(BTreeMap<String, String>),
     DropLabels(Vec<String>),
@@ -53,58 +53,60 @@ pub(super) enum Action {
 /// A `mask` action: the pattern, the fields to search and the replacement.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Mask {
+pub(super) struct MaskConfig {
     pub(super) find: String,
-    #[serde(default = "line", rename = "in")]
+    #[serde(default = "default_targets", rename = "in")]
     pub(super) places: Vec<String>,
     pub(super) replace: Option<String>,
     #[serde(default)]
     pub(super) hash: bool,
 }
 
-fn line() -> Vec<String> {
+fn default_targets() -> Vec<String> {
     vec![super::mask::LINE.to_owned()]
 }
 
-impl File {
+impl RuleFile {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let value: Value =
-            tricord_yaml::from_str(text).map_err(|error| format!("it is not YAML: {error}"))?;
+        let value: Value = tricord_yaml::from_str(text).map_err(|error| format!("invalid YAML: {error}"))?;
         let Value::Object(mut fields) = value else {
-            return Err("it has no list `rules`".to_owned());
+            return Err("missing `rules` list".to_owned());
         };
         // A file can be empty briefly while it is being written, which must not disable all rules.
         let Some(Value::Array(rules)) = fields.remove("rules") else {
-            return Err("it has no list `rules`; to have none, write `rules: []`".to_owned());
+            return Err("missing `rules` list; to disable all rules, write `rules: []`".to_owned());
         };
-        let hash_key = fields.remove("hash_key").map(|source| key_source(&source)).transpose()?;
+        let hash_key = fields.remove("hash_key").map(|source| parse_key_source(&source)).transpose()?;
         match fields.keys().next() {
-            Some(name) => Err(format!("{:?} is neither `rules` nor `hash_key`", short(name))),
+            Some(name) => {
+                Err(format!("unknown field {:?}; expected `rules` or `hash_key`", truncate_for_message(name)))
+            }
             None => Ok(Self { hash_key, rules }),
         }
     }
 }
 
 /// Parses `{file: PATH}` or `{variable: NAME}`. The error omits the value, which could be the key itself.
-fn key_source(written: &Value) -> Result<KeySource, String> {
-    let fields = written.as_object().filter(|fields| fields.len() == 1);
-    let text = |name: &str| fields?.get(name)?.as_str().filter(|text| !text.is_empty());
-    match (text("file"), text("variable")) {
+fn parse_key_source(value: &Value) -> Result<KeySource, String> {
+    let fields = value.as_object().filter(|fields| fields.len() == 1);
+    let string_field =
+        |name: &str| fields?.get(name)?.as_str().filter(|string_field| !string_field.is_empty());
+    match (string_field("file"), string_field("variable")) {
         (Some(path), _) => Ok(KeySource::File(path.into())),
         (_, Some(name)) => Ok(KeySource::Variable(name.to_owned())),
-        _ => Err("hash_key says where the key is: {file: PATH} or {variable: NAME}".to_owned()),
+        _ => Err("invalid hash_key; expected {file: PATH} or {variable: NAME}".to_owned()),
     }
 }
 
 /// Identifies a rule in error messages: by name if it has one, otherwise by position.
-pub(super) fn name(at: usize, written: &Value) -> String {
-    match written["name"].as_str() {
-        Some(name) if !name.is_empty() => format!("rule {:?}", short(name)),
-        _ => format!("rule {}", at + 1),
+pub(super) fn describe_rule(index: usize, value: &Value) -> String {
+    match value["name"].as_str() {
+        Some(name) if !name.is_empty() => format!("rule {:?}", truncate_for_message(name)),
+        _ => format!("rule {}", index + 1),
     }
 }
 
-pub(super) fn rule(written: Value) -> Result<Rule, String> {
-    let rule: Rule = serde_json::from_value(written).map_err(|error| error.to_string())?;
-    if rule.name.is_empty() { Err("it has no name".to_owned()) } else { Ok(rule) }
+pub(super) fn parse_rule(value: Value) -> Result<RuleConfig, String> {
+    let rule: RuleConfig = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    if rule.name.is_empty() { Err("name must not be empty".to_owned()) } else { Ok(rule) }
 }

@@ -13,9 +13,9 @@ use tricord_model::{LogRow, compile_search};
 
 use super::file;
 use super::relabel::check_names;
-use crate::decode::Allowance;
+use crate::decode::DecodeBudget;
 use crate::decode::logs::document::edit_fields;
-use crate::decode::logs::{Pairs, SERVICE_NAME, is_field_or_duplicate, name_service};
+use crate::decode::logs::{LabelPairs, SERVICE_NAME, ensure_service_name, is_field_or_duplicate};
 use crate::error::Error;
 
 /// The entry of a mask's `in` list that selects the log line.
@@ -35,7 +35,8 @@ impl HashKey {
     pub(super) fn new(key: &[u8]) -> Result<Self, String> {
         if key.len() < MIN_KEY_BYTES {
             return Err(format!(
-                "the key for hashes has {} bytes, {MIN_KEY_BYTES} are the least: `openssl rand -hex 32` makes one",
+                "hash key has {} bytes, but at least {MIN_KEY_BYTES} are required; generate one with \
+                 `openssl rand -hex 32`",
                 key.len()
             ));
         }
@@ -51,18 +52,18 @@ impl HashKey {
 
 /// The replacement for a match.
 #[derive(Clone, Debug)]
-enum By {
-    Nothing,
+enum Replacement {
+    Remove,
     /// A replacement template and the number of capture group references in it.
-    Text(String, usize),
+    Template(String, usize),
     Hash(HashKey),
 }
 
 /// A compiled `mask` action.
 #[derive(Clone, Debug)]
-pub(super) struct Mask {
-    find: Regex,
-    by: By,
+pub(super) struct RegexMask {
+    regex: Regex,
+    replacement: Replacement,
     in_line: bool,
     in_all_fields: bool,
     /// Names of the labels and metadata fields to mask.
@@ -71,7 +72,7 @@ pub(super) struct Mask {
 
 /// Identifies a value in a record: the line, or a label or metadata field by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum FieldRef {
     Line,
     Label(usize),
     Metadata(usize),
@@ -79,29 +80,31 @@ enum Place {
 
 /// The values of a record that a mask changed.
 #[derive(Debug, Default)]
-pub(super) struct Masked(Vec<(Place, String)>);
+pub(super) struct MaskedFields(Vec<(FieldRef, String)>);
 
-impl Mask {
-    pub(super) fn new(written: file::Mask, key: Option<&HashKey>) -> Result<Self, String> {
-        let find = compile_search(&written.find).map_err(|error| format!("find: {error}"))?;
-        let by = match (written.replace, written.hash) {
-            (Some(_), true) => return Err("replace and hash exclude each other".to_owned()),
-            (Some(text), false) => By::Text(text.clone(), count_groups(&find, &text)?),
-            (None, true) => By::Hash(key.ok_or("hash needs a key: say with hash_key where it is")?.clone()),
-            (None, false) => By::Nothing,
+impl RegexMask {
+    pub(super) fn new(config: file::MaskConfig, key: Option<&HashKey>) -> Result<Self, String> {
+        let regex = compile_search(&config.find).map_err(|error| format!("find: {error}"))?;
+        let replacement = match (config.replace, config.hash) {
+            (Some(_), true) => return Err("replace and hash are mutually exclusive".to_owned()),
+            (Some(template), false) => {
+                Replacement::Template(template.clone(), count_group_refs(&regex, &template)?)
+            }
+            (None, true) => Replacement::Hash(key.ok_or("hash requires a key; set hash_key")?.clone()),
+            (None, false) => Replacement::Remove,
         };
-        let in_all_fields = written.places.iter().any(|place| place == ALL);
-        let is_field = |place: &String| place != LINE && place != ALL;
-        let in_line = in_all_fields || written.places.iter().any(|place| place == LINE);
-        let fields: Vec<String> = written.places.into_iter().filter(is_field).collect();
+        let in_all_fields = config.places.iter().any(|target| target == ALL);
+        let is_field = |target: &String| target != LINE && target != ALL;
+        let in_line = in_all_fields || config.places.iter().any(|target| target == LINE);
+        let fields: Vec<String> = config.places.into_iter().filter(is_field).collect();
         check_names(&fields)?;
         if !in_line && fields.is_empty() {
-            return Err("in: name `line`, fields, or \"*\" for all".to_owned());
+            return Err("in: list is empty; specify `line`, field names, or \"*\" for all".to_owned());
         }
-        Ok(Self { find, by, in_line, in_all_fields, fields })
+        Ok(Self { regex, replacement, in_line, in_all_fields, fields })
     }
 
-    fn is_in(&self, field: &str) -> bool {
+    fn covers_field(&self, field: &str) -> bool {
         self.in_all_fields || self.fields.iter().any(|name| is_field_or_duplicate(field, name))
     }
 
@@ -110,44 +113,48 @@ impl Mask {
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the decode budget is exhausted.
-    pub(super) fn run(
+    pub(super) fn apply(
         &self,
         stream: &[(&str, &str)],
         row: &LogRow<'_>,
         is_document: bool,
-        allowance: &mut Allowance,
-    ) -> Result<Masked, Error> {
+        budget: &mut DecodeBudget,
+    ) -> Result<MaskedFields, Error> {
         let mut masked = Vec::new();
         if self.in_line
-            && let Some(text) = self.text(row.line, allowance)?
+            && let Some(text) = self.mask_value(row.line, budget)?
         {
-            masked.push((Place::Line, text));
-        } else if is_document && let Some(text) = self.mask_document(row.line, None, allowance)? {
+            masked.push((FieldRef::Line, text));
+        } else if is_document && let Some(text) = self.mask_document(row.line, None, budget)? {
             // Skipped if the whole line was masked, which would otherwise hash a value twice.
-            masked.push((Place::Line, text));
+            masked.push((FieldRef::Line, text));
         }
-        for (at, (name, value)) in row.metadata.iter().enumerate() {
-            let text = if self.is_in(name) {
-                self.text(value, allowance)?
+        for (index, (name, value)) in row.metadata.iter().enumerate() {
+            let text = if self.covers_field(name) {
+                self.mask_value(value, budget)?
             } else if value.starts_with(['[', '{']) && self.fields.iter().any(|field| field.starts_with(name))
             {
                 // Arrays and deeply nested objects are stored as JSON, which can contain the selected fields.
-                self.mask_document(value, Some(name), allowance)?
+                self.mask_document(value, Some(name), budget)?
             } else {
                 None
             };
-            masked.extend(text.map(|text| (Place::Metadata(at), text)));
+            masked.extend(text.map(|text| (FieldRef::Metadata(index), text)));
         }
-        for (at, (name, value)) in stream.iter().enumerate().filter(|(_, (name, _))| self.is_in(name)) {
-            let Some(text) = self.text(value, allowance)? else { continue };
+        for (index, (name, value)) in
+            stream.iter().enumerate().filter(|(_, (name, _))| self.covers_field(name))
+        {
+            let Some(text) = self.mask_value(value, budget)? else { continue };
             // `service_name` may have been copied from this label, in which case it must be masked too.
-            let copy = stream.iter().position(|pair| *pair == (SERVICE_NAME, value));
-            if let Some(copy) = copy.filter(|_| *name != SERVICE_NAME && !self.is_in(SERVICE_NAME)) {
-                masked.push((Place::Label(copy), text.clone()));
+            let service_index = stream.iter().position(|pair| *pair == (SERVICE_NAME, value));
+            if let Some(service_index) =
+                service_index.filter(|_| *name != SERVICE_NAME && !self.covers_field(SERVICE_NAME))
+            {
+                masked.push((FieldRef::Label(service_index), text.clone()));
             }
-            masked.push((Place::Label(at), text));
+            masked.push((FieldRef::Label(index), text));
         }
-        Ok(Masked(masked))
+        Ok(MaskedFields(masked))
     }
 
     /// Masks the selected fields inside a JSON document, or inside the JSON value of field `outer`. Returns
@@ -156,53 +163,54 @@ impl Mask {
         &self,
         document: &str,
         outer: Option<&str>,
-        allowance: &mut Allowance,
+        budget: &mut DecodeBudget,
     ) -> Result<Option<String>, Error> {
         if !self.in_all_fields && self.fields.is_empty() {
             return Ok(None);
         }
         let mut failure = None;
         let edited = edit_fields(document, outer, &mut |name, value| {
-            if !self.is_in(name) {
+            if !self.covers_field(name) {
                 return None;
             }
-            self.text(value, allowance).map_err(|error| failure = Some(error)).ok().flatten()
+            self.mask_value(value, budget).map_err(|error| failure = Some(error)).ok().flatten()
         });
         if let Some(error) = failure {
             return Err(error);
         }
         // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is
         // masked too.
-        let rest = self.text(edited.unparsed, allowance)?;
+        let rest = self.mask_value(edited.unparsed, budget)?;
         let is_changed = edited.is_changed || rest.is_some();
         Ok(is_changed.then(|| edited.text + rest.as_deref().unwrap_or(edited.unparsed)))
     }
 
     /// Returns the masked value, or `None` if the regex does not match.
-    fn text(&self, text: &str, allowance: &mut Allowance) -> Result<Option<String>, Error> {
-        if !self.find.is_match(text) {
+    fn mask_value(&self, text: &str, budget: &mut DecodeBudget) -> Result<Option<String>, Error> {
+        if !self.regex.is_match(text) {
             return Ok(None);
         }
         let (mut masked, mut end) = (String::new(), 0);
-        for found in self.find.captures_iter(text) {
-            for span in self.spans(&found) {
+        for captures in self.regex.captures_iter(text) {
+            for span in self.spans_to_mask(&captures) {
                 // Skip a nested group, which was masked with its enclosing group.
-                let (Some(between), Some(part)) = (text.get(end..span.start), text.get(span.range())) else {
+                let (Some(prefix), Some(matched)) = (text.get(end..span.start), text.get(span.range()))
+                else {
                     continue;
                 };
-                if part.is_empty() {
+                if matched.is_empty() {
                     continue;
                 }
-                masked.push_str(between);
-                match &self.by {
-                    By::Nothing => {}
-                    By::Text(by, groups) => {
-                        allowance.charge(by.len() + groups * part.len())?;
-                        found.interpolate_string_into(text, by, &mut masked);
+                masked.push_str(prefix);
+                match &self.replacement {
+                    Replacement::Remove => {}
+                    Replacement::Template(template, group_refs) => {
+                        budget.charge(template.len() + group_refs * matched.len())?;
+                        captures.interpolate_string_into(text, template, &mut masked);
                     }
-                    By::Hash(key) => {
-                        allowance.charge(2 * HASH_BYTES)?;
-                        key.push_hash(part, &mut masked);
+                    Replacement::Hash(key) => {
+                        budget.charge(2 * HASH_BYTES)?;
+                        key.push_hash(matched, &mut masked);
                     }
                 }
                 end = span.end;
@@ -214,15 +222,15 @@ impl Mask {
 
     /// Returns the sorted spans to mask in a match: its non-empty capture groups, or the whole match if there
     /// are none. A template always replaces the whole match, because it can refer to the groups.
-    fn spans(&self, found: &Captures) -> Vec<Span> {
-        let mut spans: Vec<Span> = match self.by {
-            By::Text(..) => Vec::new(),
-            By::Nothing | By::Hash(_) => {
-                found.iter().skip(1).flatten().filter(|span| !span.is_empty()).collect()
+    fn spans_to_mask(&self, captures: &Captures) -> Vec<Span> {
+        let mut spans: Vec<Span> = match self.replacement {
+            Replacement::Template(..) => Vec::new(),
+            Replacement::Remove | Replacement::Hash(_) => {
+                captures.iter().skip(1).flatten().filter(|span| !span.is_empty()).collect()
             }
         };
         if spans.is_empty() {
-            spans.extend(found.get_match().map(|found| found.span()));
+            spans.extend(captures.get_match().map(|found| found.span()));
         }
         spans.sort_unstable_by_key(|span| (span.start, Reverse(span.end)));
         spans
@@ -230,56 +238,61 @@ impl Mask {
 }
 
 /// Counts the capture group references in a template. Fails if the regex does not define one of the groups.
-fn count_groups(find: &Regex, text: &str) -> Result<usize, String> {
-    let info = find.group_info();
-    let (mut count, mut unknown) = (0, None);
+fn count_group_refs(regex: &Regex, template: &str) -> Result<usize, String> {
+    let info = regex.group_info();
+    let (mut count, mut unknown_number) = (0, None);
     let by_number = |number: usize, _: &mut String| {
         count += 1;
         if number >= info.group_len(PatternID::ZERO) {
-            unknown.get_or_insert(number.to_string());
+            unknown_number.get_or_insert(number.to_string());
         }
     };
-    let mut unnamed = None;
+    let mut unknown_name = None;
     let by_name = |name: &str| {
         let number = info.to_index(PatternID::ZERO, name);
         if number.is_none() {
-            unnamed.get_or_insert(name.to_owned());
+            unknown_name.get_or_insert(name.to_owned());
         }
         number
     };
-    interpolate::string(text, by_number, by_name, &mut String::new());
-    match unnamed.or(unknown) {
+    interpolate::string(template, by_number, by_name, &mut String::new());
+    match unknown_name.or(unknown_number) {
         Some(name) => Err(format!(
-            "replace: the expression has no group {name:?}; ${{1}}x is group 1 before an x, and $$ a dollar"
+            "replace: the regex has no group {name:?}; write ${{1}}x for group 1 followed by x, and $$ \
+             for a dollar sign"
         )),
         None => Ok(count),
     }
 }
 
-impl Masked {
+impl MaskedFields {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     pub(super) fn line<'a>(&'a self, line: &'a str) -> &'a str {
-        self.0.iter().find(|(place, _)| *place == Place::Line).map_or(line, |(_, text)| text)
+        self.0.iter().find(|(field_ref, _)| *field_ref == FieldRef::Line).map_or(line, |(_, text)| text)
     }
 
-    pub(super) fn stream<'a>(&'a self, stream: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        let mut stream = self.fields(stream, Place::Label);
-        name_service(&mut stream);
+    pub(super) fn stream<'a>(&'a self, stream: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
+        let mut stream = self.fields(stream, FieldRef::Label);
+        ensure_service_name(&mut stream);
         stream
     }
 
-    pub(super) fn metadata<'a>(&'a self, metadata: &[(&'a str, &'a str)]) -> Pairs<'a> {
-        self.fields(metadata, Place::Metadata)
+    pub(super) fn metadata<'a>(&'a self, metadata: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
+        self.fields(metadata, FieldRef::Metadata)
     }
 
     /// Returns `fields` with the masked values substituted. Fields with an empty value are removed.
-    fn fields<'a>(&'a self, fields: &[(&'a str, &'a str)], place: fn(usize) -> Place) -> Pairs<'a> {
+    fn fields<'a>(
+        &'a self,
+        fields: &[(&'a str, &'a str)],
+        field_ref: fn(usize) -> FieldRef,
+    ) -> LabelPairs<'a> {
         let mut fields = fields.to_vec();
-        for (at, field) in fields.iter_mut().enumerate() {
-            if let Some((_, text)) = self.0.iter().find(|(known, _)| *known == place(at)) {
+        for (index, field) in fields.iter_mut().enumerate() {
+            if let Some((_, text)) = self.0.iter().find(|(masked_ref, _)| *masked_ref == field_ref(index)) {
                 field.1 = text;
             }
         }

@@ -1,12 +1,12 @@
 //! Selects the records that a rule applies to, using a LogQL log query.
 
 use tricord_logql::ast::Expr;
-use tricord_logql::pipeline::{Needs, Pipeline, Record};
+use tricord_logql::pipeline::{Pipeline, PipelineInput, RequiredLabels};
 use tricord_model::{Labels, LogRow, Matcher};
 
 /// A compiled log query. A record matches if the query would return it.
 #[derive(Clone, Debug)]
-pub(super) struct Matching {
+pub(super) struct RecordMatcher {
     selector: Vec<Matcher>,
     /// `None` if the query is only a stream selector.
     pipeline: Option<Pipeline>,
@@ -16,15 +16,16 @@ pub(super) struct Matching {
     is_selected: bool,
 }
 
-impl Matching {
+impl RecordMatcher {
     pub(super) fn new(query: &str) -> Result<Self, String> {
-        let wrong = |error: tricord_logql::ParseError| format!("match: {error}");
-        let Expr::Log(log) = tricord_logql::parse(query).map_err(wrong)? else {
+        let to_message = |error: tricord_logql::ParseError| format!("match: {error}");
+        let Expr::Log(log) = tricord_logql::parse(query).map_err(to_message)? else {
             return Err(
-                "match: a selector with filters is expected, as {app=\"shop\"} |= \"text\"".to_owned()
+                "match: expected a stream selector with optional filters, such as {app=\"shop\"} |= \"text\""
+                    .to_owned(),
             );
         };
-        let pipeline = Pipeline::new(&log, None, &Needs::Only(Vec::new()), 0).map_err(wrong)?;
+        let pipeline = Pipeline::new(&log, None, &RequiredLabels::Only(Vec::new()), 0).map_err(to_message)?;
         Ok(Self {
             pipeline: (!log.stages.is_empty()).then_some(pipeline),
             selector: log.matchers,
@@ -34,7 +35,7 @@ impl Matching {
         })
     }
 
-    pub(super) fn takes(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    pub(super) fn matches(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         if !self.stream.iter().eq(stream.iter().copied()) {
             self.stream = Labels::from_pairs(stream.iter().copied());
             let value = |name: &str| self.stream.get(name).unwrap_or_default();
@@ -43,7 +44,7 @@ impl Matching {
                 pipeline.set_stream(&self.stream);
             }
         }
-        let record = Record { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
+        let record = PipelineInput { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
         self.is_selected && self.pipeline.as_mut().is_none_or(|pipeline| pipeline.run(&record).is_some())
     }
 }

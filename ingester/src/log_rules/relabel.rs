@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::decode::labels::short;
-use crate::decode::logs::{LEVEL, Pairs, SERVICE_NAME, UNKNOWN_SERVICE, is_name, level, name_service, tidy};
+use crate::decode::labels::truncate_for_message;
+use crate::decode::logs::{
+    LEVEL_FIELD, LabelPairs, SERVICE_NAME, UNKNOWN_SERVICE, ensure_service_name, is_valid_label_name, level,
+    normalize_pairs,
+};
 
 /// A validated relabeling action.
 #[derive(Clone, Debug)]
-pub(super) enum Relabel {
+pub(super) enum RelabelAction {
     /// The labels to set, and the log level that they imply.
     Set(BTreeMap<String, String>, Option<String>),
     /// Maps old label names to new names.
@@ -18,31 +21,32 @@ pub(super) enum Relabel {
 }
 
 /// A record's labels and metadata after relabeling.
-pub(super) struct Relabelled<'a> {
-    pub(super) stream: Pairs<'a>,
-    pub(super) metadata: Pairs<'a>,
+pub(super) struct RelabelResult<'a> {
+    pub(super) stream: LabelPairs<'a>,
+    pub(super) metadata: LabelPairs<'a>,
 }
 
 /// Rejects invalid field names, which could never match.
 pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
-    match names.into_iter().find(|name| !is_name(name)) {
-        Some(name) => {
-            Err(format!("{:?} is no field: names have letters, digits and \"_\" for all else", short(name)))
-        }
+    match names.into_iter().find(|name| !is_valid_label_name(name)) {
+        Some(name) => Err(format!(
+            "invalid field name {:?}; use letters and digits, and \"_\" in place of any other character",
+            truncate_for_message(name)
+        )),
         None => Ok(()),
     }
 }
 
-impl Relabel {
+impl RelabelAction {
     pub(super) fn set(mut labels: BTreeMap<String, String>) -> Result<Self, String> {
         check_names(labels.keys())?;
         if let Some((name, _)) = labels.iter().find(|(_, value)| value.is_empty()) {
-            return Err(format!("label {name:?} gets no value: drop_labels takes labels away"));
+            return Err(format!("label {name:?} has an empty value; use drop_labels to remove a label"));
         }
         // Every record has `detected_level` in its metadata, so setting it as a label would duplicate it.
-        let level = labels.remove(LEVEL).or_else(|| {
-            let pairs: Pairs<'_> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
-            level::said(&pairs).map(str::to_owned)
+        let level = labels.remove(LEVEL_FIELD).or_else(|| {
+            let pairs: LabelPairs<'_> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
+            level::level_from_fields(&pairs).map(str::to_owned)
         });
         Ok(Self::Set(labels, level))
     }
@@ -53,22 +57,22 @@ impl Relabel {
     }
 
     /// Validates `names` and wraps them in `variant`.
-    pub(super) fn of(names: Vec<String>, change: fn(Vec<String>) -> Self) -> Result<Self, String> {
+    pub(super) fn from_names(names: Vec<String>, variant: fn(Vec<String>) -> Self) -> Result<Self, String> {
         check_names(&names)?;
-        Ok(change(names))
+        Ok(variant(names))
     }
 
     /// Returns the record's new labels and metadata, or `None` if they are unchanged.
-    pub(super) fn run<'a>(
+    pub(super) fn apply<'a>(
         &'a self,
         stream: &[(&'a str, &'a str)],
         metadata: &[(&'a str, &'a str)],
-    ) -> Option<Relabelled<'a>> {
-        let (mut labels, mut own) = (stream.to_vec(), metadata.to_vec());
+    ) -> Option<RelabelResult<'a>> {
+        let (mut labels, mut new_metadata) = (stream.to_vec(), metadata.to_vec());
         match self {
             Self::Set(set, level) => {
                 labels.extend(set.iter().map(|(name, value)| (&**name, &**value)));
-                own.extend(level.as_deref().map(|level| (LEVEL, level)));
+                new_metadata.extend(level.as_deref().map(|level| (LEVEL_FIELD, level)));
             }
             Self::Rename(names) => {
                 labels.retain(|(name, _)| !names.contains_key(*name));
@@ -76,29 +80,29 @@ impl Relabel {
                 labels.extend(renamed);
             }
             Self::Drop(names) => labels.retain(|(name, _)| !names.iter().any(|dropped| dropped == name)),
-            Self::ToMetadata(names) => shift(names, &mut labels, &mut own),
-            Self::ToLabels(names) => shift(names, &mut own, &mut labels),
+            Self::ToMetadata(names) => move_fields(names, &mut labels, &mut new_metadata),
+            Self::ToLabels(names) => move_fields(names, &mut new_metadata, &mut labels),
         }
-        tidy(&mut labels);
-        tidy(&mut own);
-        if labels == stream && own == metadata {
+        normalize_pairs(&mut labels);
+        normalize_pairs(&mut new_metadata);
+        if labels == stream && new_metadata == metadata {
             return None;
         }
         // The new labels may identify a service that was unknown before.
         labels.retain(|label| *label != (SERVICE_NAME, UNKNOWN_SERVICE));
-        name_service(&mut labels);
-        Some(Relabelled { stream: labels, metadata: own })
+        ensure_service_name(&mut labels);
+        Some(RelabelResult { stream: labels, metadata: new_metadata })
     }
 }
 
 /// Moves the named fields. To avoid losing data, a field stays if `to` has a different value for its name.
-fn shift<'a>(names: &[String], from: &mut Pairs<'a>, to: &mut Pairs<'a>) {
+fn move_fields<'a>(names: &[String], from: &mut LabelPairs<'a>, to: &mut LabelPairs<'a>) {
     from.retain(|field| {
-        let is_free = to.iter().all(|(name, value)| *name != field.0 || *value == field.1);
-        let moves = is_free && names.iter().any(|name| name == field.0);
-        if moves {
+        let has_no_conflict = to.iter().all(|(name, value)| *name != field.0 || *value == field.1);
+        let should_move = has_no_conflict && names.iter().any(|name| name == field.0);
+        if should_move {
             to.push(*field);
         }
-        !moves
+        !should_move
     });
 }

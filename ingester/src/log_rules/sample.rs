@@ -6,24 +6,27 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Keeps a fixed fraction of records.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
+pub(super) struct RecordSampler {
     /// Records with a hash up to this value are kept.
-    last: u64,
+    max_hash: u64,
     /// Derived from the rule's name, so that two rules sample independently.
     seed: u64,
 }
 
-impl Sample {
-    pub(super) fn new(share: f64, rule: &str) -> Result<Self, String> {
-        if !(0.0..=1.0).contains(&share) {
-            return Err(format!("keep: {share} is no share between 0 and 1"));
+impl RecordSampler {
+    pub(super) fn new(ratio: f64, rule_name: &str) -> Result<Self, String> {
+        if !(0.0..=1.0).contains(&ratio) {
+            return Err(format!("keep: ratio {ratio} must be between 0 and 1"));
         }
-        Ok(Self { last: (share * u64::MAX as f64) as u64, seed: xxh3_64_with_seed(rule.as_bytes(), 0) })
+        Ok(Self {
+            max_hash: (ratio * u64::MAX as f64) as u64,
+            seed: xxh3_64_with_seed(rule_name.as_bytes(), 0),
+        })
     }
 
-    pub(super) fn keeps(&self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    pub(super) fn should_keep(&self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         let start = xxh3_64_with_seed(row.line.as_bytes(), self.seed ^ row.time_ns as u64);
         let values = stream.iter().chain(row.metadata).map(|(_, value)| value.as_bytes());
-        values.fold(start, |hash, value| xxh3_64_with_seed(value, hash)) <= self.last
+        values.fold(start, |hash, value| xxh3_64_with_seed(value, hash)) <= self.max_hash
     }
 }

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::*;
 use crate::decode::logs::push::decode_json;
-use crate::decode::logs::tests::{Taken, decoded};
-use crate::decode::logs::{Recorder, bulk};
-use crate::decode::{Allowance, Rejected};
+use crate::decode::logs::tests::{CollectingSink, run_decoder};
+use crate::decode::logs::{RecordCollector, bulk};
+use crate::decode::{DecodeBudget, Rejections};
 
 const KEY: [u8; 20] = [0x0b; 20];
 
@@ -28,14 +28,14 @@ fn push(
     tenant: &Tenant,
     stream: &serde_json::Value,
     entries: &serde_json::Value,
-) -> (Vec<[String; 3]>, Rejected) {
+) -> (Vec<[String; 3]>, Rejections) {
     let body = json!({"streams": [{"stream": stream, "values": entries}]}).to_string();
-    let (mut taken, mut allowance) = (Taken::default(), Allowance::new(1 << 20));
-    let mut ruled = Ruled::new(rules, tenant, &mut taken, 1 << 20);
-    decode_json(&body, &mut Recorder::new(&mut ruled, &mut allowance, 0)).unwrap();
-    let rejected = ruled.take_rejected();
-    drop(ruled);
-    (taken.0.into_iter().map(|(stream, _, line, metadata)| [stream, line, metadata]).collect(), rejected)
+    let (mut collected, mut budget) = (CollectingSink::default(), DecodeBudget::new(1 << 20));
+    let mut rule_sink = RuleSink::new(rules, tenant, &mut collected, 1 << 20);
+    decode_json(&body, &mut RecordCollector::new(&mut rule_sink, &mut budget, 0)).unwrap();
+    let rejected = rule_sink.take_rejected();
+    drop(rule_sink);
+    (collected.0.into_iter().map(|(stream, _, line, metadata)| [stream, line, metadata]).collect(), rejected)
 }
 
 /// Checks how the rules change a record in the stream `app="shop", pod="p1"` with the metadata `id=7`.
@@ -46,7 +46,7 @@ fn check(rules: &LogRules, line: &str, expected: Option<[&str; 3]>) {
     // The second run reuses the pooled steps and their buffers.
     for _ in 0..2 {
         let (stored, rejected) = push(rules, &Tenant::default(), &stream, &entries);
-        assert_eq!(rejected, Rejected::default());
+        assert_eq!(rejected, Rejections::default());
         assert_eq!(stored, expected.map(|record| record.map(str::to_owned)).into_iter().collect::<Vec<_>>());
     }
 }
@@ -55,7 +55,7 @@ const STREAM: &str = "app=shop pod=p1 service_name=shop";
 const METADATA: &str = "detected_level=unknown id=7";
 
 #[test]
-fn rules_apply_in_order_to_what_matches() {
+fn applies_rules_in_order_to_matching_records() {
     let rules = rules(
         r#"
 rules:
@@ -77,10 +77,10 @@ rules:
 }
 
 #[test]
-fn a_share_is_kept_by_content() {
+fn sampling_is_deterministic_and_independent_per_rule() {
     let stored = |rules: &LogRules| -> Vec<[String; 3]> {
         // The metadata identifies the records that are kept.
-        let entry = |at: u32| json!([at.to_string(), "the same", {"n": at.to_string()}]);
+        let entry = |index: u32| json!([index.to_string(), "the same", {"n": index.to_string()}]);
         let entries: Vec<_> = (0..10_000).map(entry).collect();
         push(rules, &Tenant::default(), &json!({"app": "shop"}), &json!(entries)).0
     };
@@ -95,14 +95,15 @@ fn a_share_is_kept_by_content() {
 #[test]
 fn masks_remove_replace_and_hash() {
     let line = "user=ann pass=x1 user=bob";
-    let after = |action: &str, expected: &str| check(&rule(action), line, Some([STREAM, expected, METADATA]));
-    after("{mask: {find: 'pass=.. '}}", "user=ann user=bob");
-    after(r"{mask: {find: 'user=(\w+)'}}", "user= pass=x1 user=");
-    after(r"{mask: {find: 'user=(\w)\w+', replace: 'user=${1}**'}}", "user=a** pass=x1 user=b**");
-    after(r"{mask: {find: 'nothing', replace: 'x'}}", line);
-    after("{mask: {find: 'x*', replace: 'y'}}", "user=ann pass=y1 user=bob");
+    let check_action =
+        |action: &str, expected: &str| check(&rule(action), line, Some([STREAM, expected, METADATA]));
+    check_action("{mask: {find: 'pass=.. '}}", "user=ann user=bob");
+    check_action(r"{mask: {find: 'user=(\w+)'}}", "user= pass=x1 user=");
+    check_action(r"{mask: {find: 'user=(\w)\w+', replace: 'user=${1}**'}}", "user=a** pass=x1 user=b**");
+    check_action(r"{mask: {find: 'nothing', replace: 'x'}}", line);
+    check_action("{mask: {find: 'x*', replace: 'y'}}", "user=ann pass=y1 user=bob");
     // Nested groups, and a group that does not participate in the match.
-    after(r"{mask: {find: 'user=((a)\w+)|(z)?pass'}}", "user= =x1 user=bob");
+    check_action(r"{mask: {find: 'user=((a)\w+)|(z)?pass'}}", "user= =x1 user=bob");
     // Test case 1 of RFC 4231.
     let hashed = "b0344c61d8db38535ca8afceaf0bf12b!";
     check(&rule("{mask: {find: 'Hi There', hash: true}}"), "Hi There!", Some([STREAM, hashed, METADATA]));
@@ -110,17 +111,17 @@ fn masks_remove_replace_and_hash() {
 }
 
 #[test]
-fn masks_reach_fields_and_their_copies() {
-    let after = |places: &str, expected| {
+fn masks_apply_to_fields_and_derived_service_name() {
+    let check_action = |targets: &str, expected| {
         check(
-            &rule(&format!("{{mask: {{find: 'shop|7', in: {places}, replace: X}}}}")),
+            &rule(&format!("{{mask: {{find: 'shop|7', in: {targets}, replace: X}}}}")),
             "shop 7",
             Some(expected),
         );
     };
-    after("[id]", [STREAM, "shop 7", "detected_level=unknown id=X"]);
-    after("[line, app]", ["app=X pod=p1 service_name=X", "X X", METADATA]);
-    after("['*']", ["app=X pod=p1 service_name=X", "X X", "detected_level=unknown id=X"]);
+    check_action("[id]", [STREAM, "shop 7", "detected_level=unknown id=X"]);
+    check_action("[line, app]", ["app=X pod=p1 service_name=X", "X X", METADATA]);
+    check_action("['*']", ["app=X pod=p1 service_name=X", "X X", "detected_level=unknown id=X"]);
     // Fields whose entire value is masked are removed.
     let removed = rule("{mask: {find: '.+', in: [app, id, service_name]}}");
     check(&removed, "x", Some(["pod=p1 service_name=unknown_service", "x", "detected_level=unknown"]));
@@ -145,14 +146,15 @@ fn field_masks_apply_inside_json_values() {
 #[test]
 fn field_masks_apply_inside_documents_without_a_message() {
     let check = |rules: &LogRules, document: &str, expected: &str| {
-        let mut taken = Taken::default();
-        let mut ruled = Ruled::new(rules, &Tenant::default(), &mut taken, 1 << 20);
-        let mut allowance = Allowance::new(1 << 20);
+        let mut collected = CollectingSink::default();
+        let mut rule_sink = RuleSink::new(rules, &Tenant::default(), &mut collected, 1 << 20);
+        let mut budget = DecodeBudget::new(1 << 20);
         let body = format!("{{\"index\":{{}}}}\n{document}\n");
-        let mut recorder = Recorder::new(&mut ruled, &mut allowance, 0);
-        bulk::decode(&body, &bulk::Names::default(), &mut recorder, &mut bulk::Items::default()).unwrap();
-        drop(ruled);
-        assert_eq!(taken.0[0].2, expected);
+        let mut recorder = RecordCollector::new(&mut rule_sink, &mut budget, 0);
+        bulk::decode(&body, &bulk::FieldMapping::default(), &mut recorder, &mut bulk::ItemResults::default())
+            .unwrap();
+        drop(rule_sink);
+        assert_eq!(collected.0[0].2, expected);
     };
     let document = r#"{"user":{"mail":"a\u0040b.example","pin":1234},"n":1}"#;
     let replace = rule("{mask: {find: '.+@', in: [user_mail], replace: X}}");
@@ -172,24 +174,29 @@ rules:
 }
 
 #[test]
-fn labels_change_and_move() {
-    let after = |action: &str, stream, metadata| check(&rule(action), "x", Some([stream, "x", metadata]));
-    after("{set_labels: {env: prod, pod: p2}}", "app=shop env=prod pod=p2 service_name=shop", METADATA);
-    after(
+fn relabel_actions_change_and_move_labels() {
+    let check_action =
+        |action: &str, stream, metadata| check(&rule(action), "x", Some([stream, "x", metadata]));
+    check_action(
+        "{set_labels: {env: prod, pod: p2}}",
+        "app=shop env=prod pod=p2 service_name=shop",
+        METADATA,
+    );
+    check_action(
         "{set_labels: {level: Warning}}",
         "app=shop level=Warning pod=p1 service_name=shop",
         "detected_level=warn id=7",
     );
-    after("{set_labels: {detected_level: info}}", STREAM, "detected_level=info id=7");
-    after("{rename_labels: {pod: app, app: name}}", "app=p1 name=shop service_name=shop", METADATA);
-    after("{drop_labels: [app, other]}", "pod=p1 service_name=shop", METADATA);
-    after("{drop_labels: [service_name, pod]}", "app=shop service_name=shop", METADATA);
-    after(
+    check_action("{set_labels: {detected_level: info}}", STREAM, "detected_level=info id=7");
+    check_action("{rename_labels: {pod: app, app: name}}", "app=p1 name=shop service_name=shop", METADATA);
+    check_action("{drop_labels: [app, other]}", "pod=p1 service_name=shop", METADATA);
+    check_action("{drop_labels: [service_name, pod]}", "app=shop service_name=shop", METADATA);
+    check_action(
         "{labels_to_metadata: [pod, id]}",
         "app=shop service_name=shop",
         "detected_level=unknown id=7 pod=p1",
     );
-    after(
+    check_action(
         "{metadata_to_labels: [id, pod]}",
         "app=shop id=7 pod=p1 service_name=shop",
         "detected_level=unknown",
@@ -208,12 +215,12 @@ fn labels_change_and_move() {
 }
 
 #[test]
-fn rules_are_for_their_tenants() {
+fn rules_apply_only_to_listed_tenants() {
     let stores = |tenants: &str, tenant: &str| {
         let rules = rules(&format!("rules: [{{name: one, action: drop{tenants}}}]"));
         let tenant = Tenant::new(tenant).unwrap();
         let stored = push(&rules, &tenant, &json!({"a": "b"}), &json!([["1", "x"]])).0.len() == 1;
-        assert_eq!(rules.concern(&tenant), !stored);
+        assert_eq!(rules.applies_to(&tenant), !stored);
         stored
     };
     assert!(!stores("", "default") && !stores("", "shop") && stores("", "tricord"));
@@ -221,7 +228,7 @@ fn rules_are_for_their_tenants() {
 }
 
 #[test]
-fn the_example_of_the_manual_is_right() {
+fn documented_example_is_valid() {
     let page = include_str!("../../../docs/ingest.md");
     let (_, example) = page.split_once("```yaml\n# rules.yaml\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
@@ -230,8 +237,8 @@ fn the_example_of_the_manual_is_right() {
 }
 
 #[test]
-fn a_broken_file_names_rule_and_reason() {
-    let wrong = |rule: &str| {
+fn errors_name_the_rule_and_reason() {
+    let error_for = |rule: &str| {
         let text = format!("rules:\n  - {{name: fine, action: drop}}\n  - {rule}");
         LogRules::new(&text, None).unwrap_err().to_string()
     };
@@ -241,25 +248,25 @@ fn a_broken_file_names_rule_and_reason() {
         ("{name: fine, action: drop}", "rule \"fine\": an earlier rule has the same name"),
         ("{name: x, macth: '{a=\"b\"}', action: drop}", "rule \"x\": unknown field `macth`"),
         ("{name: x, match: '{a=}', action: drop}", "rule \"x\": match: parse error"),
-        ("{name: x, match: 'rate({a=\"b\"}[5m])', action: drop}", "match: a selector with filters"),
+        ("{name: x, match: 'rate({a=\"b\"}[5m])', action: drop}", "match: expected a stream selector"),
         ("{name: x, tenants: [a/b], action: drop}", "rule \"x\": tenant \"a/b\" is not valid"),
-        ("{name: x, action: {keep: 10}}", "keep: 10 is no share"),
+        ("{name: x, action: {keep: 10}}", "keep: ratio 10 must be between"),
         ("{name: x, action: {mask: {find: '(a'}}}", "find: "),
         ("{name: x, action: {mask: {find: a, replace: '$1x'}}}", "no group \"1x\""),
         ("{name: x, action: {mask: {find: a, replace: '$1'}}}", "no group \"1\""),
-        ("{name: x, action: {mask: {find: a, hash: true}}}", "hash needs a key"),
-        ("{name: x, action: {mask: {find: a, hash: true, replace: b}}}", "exclude each other"),
-        ("{name: x, action: {drop_labels: [k8s.pod.name]}}", "\"k8s.pod.name\" is no field"),
-        ("{name: x, action: {set_labels: {a: ''}}}", "\"a\" gets no value"),
-        ("{name: x, action: drop, action: {keep: 1}}", "it is not YAML: "),
+        ("{name: x, action: {mask: {find: a, hash: true}}}", "hash requires a key"),
+        ("{name: x, action: {mask: {find: a, hash: true, replace: b}}}", "mutually exclusive"),
+        ("{name: x, action: {drop_labels: [k8s.pod.name]}}", "invalid field name \"k8s.pod.name\""),
+        ("{name: x, action: {set_labels: {a: ''}}}", "\"a\" has an empty value"),
+        ("{name: x, action: drop, action: {keep: 1}}", "invalid YAML: "),
     ] {
-        assert!(wrong(rule).contains(reason), "{rule}: {}", wrong(rule));
+        assert!(error_for(rule).contains(reason), "{rule}: {}", error_for(rule));
     }
     for (text, reason) in [
-        ("", "no list `rules`"),
-        ("rules:", "no list `rules`"),
-        ("- {name: x, action: drop}", "no list `rules`"),
-        ("{rules: [], rule: 5}", "\"rule\" is neither"),
+        ("", "missing `rules` list"),
+        ("rules:", "missing `rules` list"),
+        ("- {name: x, action: drop}", "missing `rules` list"),
+        ("{rules: [], rule: 5}", "unknown field \"rule\""),
     ] {
         let error = LogRules::new(text, None).unwrap_err().to_string();
         assert!(error.contains(reason), "{text}: {error}");
@@ -268,9 +275,9 @@ fn a_broken_file_names_rule_and_reason() {
 }
 
 #[test]
-fn no_error_shows_the_key() {
-    for written in ["geheim", "{geheim: x}", "[geheim]", "{file: geheim, variable: geheim}"] {
-        let error = LogRules::key_source(&format!("{{hash_key: {written}, rules: []}}")).unwrap_err();
+fn errors_do_not_leak_the_hash_key() {
+    for hash_key in ["geheim", "{geheim: x}", "[geheim]", "{file: geheim, variable: geheim}"] {
+        let error = LogRules::key_source(&format!("{{hash_key: {hash_key}, rules: []}}")).unwrap_err();
         assert!(!error.to_string().contains("geheim"), "{error}");
     }
     let error = LogRules::new("rules: []", Some(b"geheim")).unwrap_err().to_string();
@@ -280,33 +287,33 @@ fn no_error_shows_the_key() {
 }
 
 #[test]
-fn what_rules_make_is_bounded() {
+fn rejects_record_when_replacements_exceed_decode_budget() {
     let rules = rule(&format!("{{mask: {{find: '.+', replace: '{}'}}}}", "$0".repeat(1000)));
     let entries = json!([["1", "short"], ["2", "y".repeat(10_000)], ["3", "short"]]);
     let (stored, rejected) = push(&rules, &Tenant::default(), &json!({"a": "b"}), &entries);
     assert_eq!((stored.len(), rejected.records), (2, 1));
-    assert!(rejected.reasons[0].contains("once decoded"), "{rejected:?}");
+    assert!(rejected.reasons[0].contains("after decoding"), "{rejected:?}");
 }
 
 #[test]
-fn the_most_rules_fit_the_stack() {
+fn maximum_rule_count_does_not_overflow_the_stack() {
     let list = |count: usize| -> String {
         let rule =
-            |at| format!("  - {{name: r{at}, action: {{mask: {{find: '^.', replace: '${{0}}x'}}}}}}\n");
+            |index| format!("  - {{name: r{index}, action: {{mask: {{find: '^.', replace: '${{0}}x'}}}}}}\n");
         format!("rules:\n{}", (0..count).map(rule).collect::<String>())
     };
     let line = format!("a{}", "x".repeat(MAX_RULES));
     check(&rules(&list(MAX_RULES)), "a", Some([STREAM, &line, METADATA]));
-    assert!(LogRules::new(&list(MAX_RULES + 1), None).unwrap_err().to_string().contains("are allowed"));
+    assert!(LogRules::new(&list(MAX_RULES + 1), None).unwrap_err().to_string().contains("exceeds the limit"));
 }
 
 #[test]
-fn records_that_no_rule_is_for_stay_as_they_are() {
+fn unmatched_records_are_unchanged() {
     let body = r#"{"streams":[{"stream":{"a":"b"},"values":[["1","x",{"n":"é"}],["2",""]]}]}"#;
     let rules = rules("rules: [{name: one, match: '{a=\"c\"}', action: drop}]");
-    let (mut taken, mut allowance) = (Taken::default(), Allowance::new(1 << 20));
-    let mut ruled = Ruled::new(&rules, &Tenant::default(), &mut taken, 1 << 20);
-    decode_json(body, &mut Recorder::new(&mut ruled, &mut allowance, 0)).unwrap();
-    drop(ruled);
-    assert_eq!(taken.0, decoded(|out| decode_json(body, out)).unwrap().0);
+    let (mut collected, mut budget) = (CollectingSink::default(), DecodeBudget::new(1 << 20));
+    let mut rule_sink = RuleSink::new(&rules, &Tenant::default(), &mut collected, 1 << 20);
+    decode_json(body, &mut RecordCollector::new(&mut rule_sink, &mut budget, 0)).unwrap();
+    drop(rule_sink);
+    assert_eq!(collected.0, run_decoder(|out| decode_json(body, out)).unwrap().0);
 }

@@ -3,14 +3,14 @@
 use serde_json::json;
 use tricord_model::{Labels, LogRow, Tenant};
 
-use super::{LogRules, Ruled};
-use crate::decode::Allowance;
-use crate::decode::logs::{Recorder, Records, push};
+use super::{LogRules, RuleSink};
+use crate::decode::DecodeBudget;
+use crate::decode::logs::{RecordCollector, RecordSink, push};
 use crate::error::Error;
 
 /// A log record after all rules have been applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tried {
+pub struct DryRunRecord {
     /// The stream labels.
     pub stream: Labels,
     /// The structured metadata.
@@ -19,11 +19,14 @@ pub struct Tried {
     pub line: String,
 }
 
-impl Records for Option<Tried> {
-    fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+impl RecordSink for Option<DryRunRecord> {
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         let labels = |pairs: &[(&str, &str)]| Labels::from_pairs(pairs.iter().copied());
-        *self =
-            Some(Tried { stream: labels(stream), metadata: labels(row.metadata), line: row.line.to_owned() });
+        *self = Some(DryRunRecord {
+            stream: labels(stream),
+            metadata: labels(row.metadata),
+            line: row.line.to_owned(),
+        });
         true
     }
 }
@@ -34,18 +37,18 @@ impl LogRules {
     ///
     /// # Errors
     /// [`Error::Invalid`] if `stream` is not a valid label set or the record is rejected.
-    pub fn try_line(&self, tenant: &Tenant, stream: &str, line: &str) -> Result<Option<Tried>, Error> {
+    pub fn dry_run(&self, tenant: &Tenant, stream: &str, line: &str) -> Result<Option<DryRunRecord>, Error> {
         let entry = json!({"ts": "2026-01-01T00:00:00Z", "line": line});
         let body = json!({"streams": [{"labels": stream, "entries": [entry]}]}).to_string();
-        let (mut tried, mut allowance) = (None, Allowance::new(usize::MAX));
-        let mut ruled = Ruled::new(self, tenant, &mut tried, usize::MAX);
-        let mut recorder = Recorder::new(&mut ruled, &mut allowance, 0);
+        let (mut result, mut budget) = (None, DecodeBudget::new(usize::MAX));
+        let mut rule_sink = RuleSink::new(self, tenant, &mut result, usize::MAX);
+        let mut recorder = RecordCollector::new(&mut rule_sink, &mut budget, 0);
         push::decode_json(&body, &mut recorder)?;
-        let refused = std::mem::take(&mut recorder.rejected.reasons);
-        drop(ruled);
-        match refused.into_iter().next() {
+        let reasons = std::mem::take(&mut recorder.rejected.reasons);
+        drop(rule_sink);
+        match reasons.into_iter().next() {
             Some(reason) => Err(Error::Invalid(reason)),
-            None => Ok(tried),
+            None => Ok(result),
         }
     }
 }

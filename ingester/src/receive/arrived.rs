@@ -6,26 +6,26 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tricord_model::Tenant;
 
-use super::Observed;
+use super::RequestMetricsGuard;
 use crate::error::Error;
-use crate::in_flight::Held;
-use crate::label_cache::{LabelCache, Naming, Recalling};
-use crate::outcome::Outcome;
-use crate::route::{Routed, Router};
+use crate::in_flight::InFlightReservation;
+use crate::label_cache::{CachingRouter, LabelCache, SeriesKeyMode};
+use crate::outcome::WriteOutcome;
+use crate::route::{RoutedRequest, ShardRouter};
 
 /// The router and label cache that a decoder writes a tenant's request to.
-pub(super) struct Routing<'a> {
-    memory: &'a LabelCache,
+pub(super) struct RoutingContext<'a> {
+    label_cache: &'a LabelCache,
     tenant: &'a Tenant,
-    naming: Naming,
+    naming: SeriesKeyMode,
     /// Used directly for spans and logs, which do not use the label cache.
-    pub(super) router: &'a mut Router,
+    pub(super) router: &'a mut ShardRouter,
 }
 
-impl Routing<'_> {
+impl RoutingContext<'_> {
     /// Calls `work` with a sink that looks up series in the label cache before routing them.
-    pub(super) fn recalling<R>(&mut self, work: impl FnOnce(&mut Recalling<'_>) -> R) -> R {
-        self.memory.with(self.tenant, self.naming, self.router, work)
+    pub(super) fn with_label_cache<R>(&mut self, work: impl FnOnce(&mut CachingRouter<'_>) -> R) -> R {
+        self.label_cache.with_sink(self.tenant, self.naming, self.router, work)
     }
 }
 
@@ -34,54 +34,62 @@ impl Routing<'_> {
 /// `decode` writes the request to the routing context and returns its decompressed size. It may be called
 /// twice. `cost` is an estimate of that size in bytes.
 pub(super) async fn write<D>(
-    observed: &Observed<'_>,
+    metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
     cost: usize,
-    held: Held,
+    reservation: InFlightReservation,
     decode: D,
-) -> Result<Outcome, Error>
+) -> Result<WriteOutcome, Error>
 where
-    D: Fn(&mut Held, Routing<'_>) -> Result<usize, Error> + Send + Sync + 'static,
+    D: Fn(&mut InFlightReservation, RoutingContext<'_>) -> Result<usize, Error> + Send + Sync + 'static,
 {
-    let ingester = observed.ingester;
+    let ingester = metrics_guard.ingester;
     let deadline = ingester.deadline();
-    let arrived = Arrived { observed, tenant, cost, deadline, decode: Arc::new(decode) };
-    let (routed, size, held) = arrived.route(held, Naming::ByFingerprint).await?;
-    observed.body(size);
-    let mut sent = ingester.send(tenant, routed, deadline).await?;
-    if sent.lacks_labels() {
-        match arrived.route(held, Naming::ByLabels).await {
-            Ok((routed, _, _held)) => ingester.send_named(tenant, routed, deadline, &mut sent).await,
+    let arrived = BufferedRequest { metrics_guard, tenant, cost, deadline, decode: Arc::new(decode) };
+    let (routed, size, reservation) = arrived.route(reservation, SeriesKeyMode::ByFingerprint).await?;
+    metrics_guard.record_body_size(size);
+    let mut forwarded = ingester.send(tenant, routed, deadline).await?;
+    if forwarded.needs_labels() {
+        match arrived.route(reservation, SeriesKeyMode::ByLabels).await {
+            Ok((routed, _, _reservation)) => {
+                ingester.resend_with_labels(tenant, routed, deadline, &mut forwarded).await
+            }
             // Other shards may already have written their batches, which the response must report.
-            Err(error) => sent.cannot_name(&error),
+            Err(error) => forwarded.fail_resend(&error),
         }
     }
-    ingester.finish(sent, observed.protocol)
+    ingester.finish(forwarded, metrics_guard.protocol)
 }
 
-struct Arrived<'a, D> {
-    observed: &'a Observed<'a>,
+struct BufferedRequest<'a, D> {
+    metrics_guard: &'a RequestMetricsGuard<'a>,
     tenant: &'a Tenant,
     cost: usize,
     deadline: Instant,
     decode: Arc<D>,
 }
 
-impl<D> Arrived<'_, D>
+impl<D> BufferedRequest<'_, D>
 where
-    D: Fn(&mut Held, Routing<'_>) -> Result<usize, Error> + Send + Sync + 'static,
+    D: Fn(&mut InFlightReservation, RoutingContext<'_>) -> Result<usize, Error> + Send + Sync + 'static,
 {
     /// Decodes the request into shard batches. Returns the batches, the decompressed size and the memory
     /// reservation.
-    async fn route(&self, mut held: Held, naming: Naming) -> Result<(Routed, usize, Held), Error> {
-        let ingester = self.observed.ingester;
-        let mut router = ingester.router(self.tenant, self.cost, self.deadline).await?;
-        let (memory, tenant, decode) = (ingester.memory.clone(), self.tenant.clone(), self.decode.clone());
+    async fn route(
+        &self,
+        mut reservation: InFlightReservation,
+        naming: SeriesKeyMode,
+    ) -> Result<(RoutedRequest, usize, InFlightReservation), Error> {
+        let ingester = self.metrics_guard.ingester;
+        let mut router = ingester.new_router(self.tenant, self.cost, self.deadline).await?;
+        let (label_cache, tenant, decode) =
+            (ingester.label_cache.clone(), self.tenant.clone(), self.decode.clone());
         let work = move || {
-            let routing = Routing { memory: &memory, tenant: &tenant, naming, router: &mut router };
-            let size = decode(&mut held, routing)?;
-            Ok((router.finish(), size, held))
+            let routing =
+                RoutingContext { label_cache: &label_cache, tenant: &tenant, naming, router: &mut router };
+            let size = decode(&mut reservation, routing)?;
+            Ok((router.finish(), size, reservation))
         };
-        ingester.compute(self.tenant, self.cost, work).await
+        ingester.run_cpu_work(self.tenant, self.cost, work).await
     }
 }

@@ -11,11 +11,11 @@ use http_body_util::BodyExt;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::in_flight::Held;
+use crate::in_flight::InFlightReservation;
 
 /// The compression of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Packing {
+pub(super) enum ContentEncoding {
     /// Uncompressed.
     None,
     Gzip,
@@ -24,7 +24,7 @@ pub(super) enum Packing {
     Zstd,
 }
 
-impl Packing {
+impl ContentEncoding {
     /// Parses the value of a `Content-Encoding` or `grpc-encoding` header.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -38,24 +38,29 @@ impl Packing {
 }
 
 /// Minimum size of each increase in a body's memory reservation.
-const STEP: usize = 64 << 10;
+const RESERVATION_STEP_BYTES: usize = 64 << 10;
 /// Buffer space is preallocated for at most this multiple of the bytes received so far.
-const TRUSTED: usize = 16;
+const MAX_PREALLOCATION_FACTOR: usize = 16;
 /// Maximum number of bytes to read from a rejected body before its connection is closed.
-const DISCARD_BYTES: usize = 256 << 20;
+const MAX_DISCARD_BYTES: usize = 256 << 20;
 /// Limits the zstd window to 2^27 bytes, the default limit of the zstd tools.
-const ZSTD_WINDOW_LOG: u32 = 27;
+const MAX_ZSTD_WINDOW_LOG: u32 = 27;
 
 /// Returns the error for a body that exceeds `limit` bytes.
 pub(super) fn too_large(limit: usize) -> Error {
-    Error::TooLarge(format!("body is larger than {} MiB: send smaller requests", limit >> 20))
+    Error::TooLarge(format!("request body exceeds the limit of {} MiB; send smaller requests", limit >> 20))
 }
 
 /// Extends a decoding error with the header to set, if the body as received looks like gzip or JSON and was
 /// not declared so.
-pub(super) fn with_header_hint(error: Error, body: &[u8], packing: Packing, is_json: bool) -> Error {
+pub(super) fn with_header_hint(
+    error: Error,
+    body: &[u8],
+    compression: ContentEncoding,
+    is_json: bool,
+) -> Error {
     let hint = match body.trim_ascii() {
-        [0x1f, 0x8b, ..] if packing == Packing::None => "gzip, so set Content-Encoding: gzip",
+        [0x1f, 0x8b, ..] if compression == ContentEncoding::None => "gzip, so set Content-Encoding: gzip",
         [b'{', .., b'}'] if !is_json => "JSON, so set Content-Type: application/json",
         _ => return error,
     };
@@ -70,46 +75,49 @@ pub(super) async fn read(
     body: Body,
     limit: usize,
     timeout: Duration,
-    held: &mut Held,
+    reservation: &mut InFlightReservation,
 ) -> Result<Bytes, Error> {
     let deadline = Instant::now() + timeout;
     let mut body = body;
-    let announced = axum::body::HttpBody::size_hint(&body);
-    if announced.lower() > limit as u64 {
+    let size_hint = axum::body::HttpBody::size_hint(&body);
+    if size_hint.lower() > limit as u64 {
         discard(body, deadline).await;
         return Err(too_large(limit));
     }
     // Preallocate the declared length to avoid copies, but cap it because the client may never send that
     // much.
-    let mut parts = BytesMut::with_capacity((announced.lower() as usize).min(STEP * 4));
-    let mut paid = 0;
+    let mut buffer = BytesMut::with_capacity((size_hint.lower() as usize).min(RESERVATION_STEP_BYTES * 4));
+    let mut reserved = 0;
     loop {
         let frame = match tokio::time::timeout_at(deadline, body.frame()).await {
             Ok(frame) => frame,
             Err(_) => {
-                let text = format!("body did not arrive within {} seconds", timeout.as_secs_f64());
-                return Err(Error::SlowBody(text));
+                let message = format!(
+                    "request body did not arrive within the timeout of {} seconds",
+                    timeout.as_secs_f64()
+                );
+                return Err(Error::BodyTimeout(message));
             }
         };
-        let Some(frame) = frame else { return Ok(parts.freeze()) };
-        let frame = frame.map_err(|error| Error::Invalid(format!("body broke off: {error}")))?;
+        let Some(frame) = frame else { return Ok(buffer.freeze()) };
+        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
-        if parts.len() + data.len() > limit {
+        if buffer.len() + data.len() > limit {
             discard(body, deadline).await;
             return Err(too_large(limit));
         }
-        let size = parts.len() + data.len();
-        if size > paid {
-            let more = (size - paid).max(STEP);
-            held.grow(more)?;
-            paid += more;
+        let size = buffer.len() + data.len();
+        if size > reserved {
+            let additional = (size - reserved).max(RESERVATION_STEP_BYTES);
+            reservation.grow(additional)?;
+            reserved += additional;
         }
-        if parts.capacity() < size {
+        if buffer.capacity() < size {
             // Trust the declared length in proportion to the data that the client has already sent.
-            let left = (announced.lower() as usize).saturating_sub(parts.len());
-            parts.reserve(left.min(parts.len() * TRUSTED).max(data.len()));
+            let remaining = (size_hint.lower() as usize).saturating_sub(buffer.len());
+            buffer.reserve(remaining.min(buffer.len() * MAX_PREALLOCATION_FACTOR).max(data.len()));
         }
-        parts.extend_from_slice(&data);
+        buffer.extend_from_slice(&data);
     }
 }
 
@@ -118,53 +126,68 @@ pub(super) async fn read(
 /// Most clients read the response only after sending the whole body, and would miss the error if the
 /// connection closed earlier.
 async fn discard(mut body: Body, deadline: Instant) {
-    let mut left = DISCARD_BYTES;
+    let mut remaining = MAX_DISCARD_BYTES;
     while let Ok(Some(Ok(frame))) = tokio::time::timeout_at(deadline, body.frame()).await {
-        left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-        if left == 0 {
+        remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+        if remaining == 0 {
             return;
         }
     }
 }
 
 /// Decompresses a body. Fails if the result exceeds `limit` bytes.
-pub(super) fn unpack(packing: Packing, body: Bytes, limit: usize, held: &mut Held) -> Result<Bytes, Error> {
-    match packing {
-        Packing::None if body.len() > limit => Err(too_large(limit)),
-        Packing::None => Ok(body),
+pub(super) fn decompress(
+    compression: ContentEncoding,
+    body: Bytes,
+    limit: usize,
+    reservation: &mut InFlightReservation,
+) -> Result<Bytes, Error> {
+    match compression {
+        ContentEncoding::None if body.len() > limit => Err(too_large(limit)),
+        ContentEncoding::None => Ok(body),
         // An empty body is an empty request, regardless of the declared compression.
         _ if body.is_empty() => Ok(body),
-        Packing::Gzip => drain("gzip", flate2::read::MultiGzDecoder::new(&*body), limit, held),
-        Packing::Deflate => drain("deflate", flate2::read::ZlibDecoder::new(&*body), limit, held),
-        Packing::Zstd => {
-            let broken = |error: std::io::Error| Error::Internal(format!("cannot unpack zstd: {error}"));
-            let mut decoder = zstd::stream::read::Decoder::with_buffer(&*body).map_err(broken)?;
-            decoder.window_log_max(ZSTD_WINDOW_LOG).map_err(broken)?;
-            drain("zstd", decoder, limit, held)
+        ContentEncoding::Gzip => {
+            read_decompressed("gzip", flate2::read::MultiGzDecoder::new(&*body), limit, reservation)
+        }
+        ContentEncoding::Deflate => {
+            read_decompressed("deflate", flate2::read::ZlibDecoder::new(&*body), limit, reservation)
+        }
+        ContentEncoding::Zstd => {
+            let init_error =
+                |error: std::io::Error| Error::Internal(format!("cannot create zstd decoder: {error}"));
+            let mut decoder = zstd::stream::read::Decoder::with_buffer(&*body).map_err(init_error)?;
+            decoder.window_log_max(MAX_ZSTD_WINDOW_LOG).map_err(init_error)?;
+            read_decompressed("zstd", decoder, limit, reservation)
         }
     }
 }
 
 /// Reads all output of a decompressor. Fails as soon as it exceeds `limit` bytes.
-fn drain(name: &str, decoder: impl Read, limit: usize, held: &mut Held) -> Result<Bytes, Error> {
+fn read_decompressed(
+    name: &str,
+    decoder: impl Read,
+    limit: usize,
+    reservation: &mut InFlightReservation,
+) -> Result<Bytes, Error> {
     let mut out = Vec::new();
     // Read one extra byte to distinguish a body of exactly `limit` bytes from a larger one.
     let mut decoder = decoder.take(limit as u64 + 1);
-    let mut paid = 0;
+    let mut reserved = 0;
     loop {
-        let step = (out.len() / 2).max(STEP);
-        if out.len() + step > paid {
-            held.grow(step)?;
-            paid += step;
+        let step = (out.len() / 2).max(RESERVATION_STEP_BYTES);
+        if out.len() + step > reserved {
+            reservation.grow(step)?;
+            reserved += step;
         }
-        let before = out.len();
+        let previous_len = out.len();
         out.reserve_exact(step);
         let read = decoder.by_ref().take(step as u64).read_to_end(&mut out);
         read.map_err(|error| Error::Invalid(format!("body is not valid {name}: {error}")))?;
         if out.len() > limit {
             return Err(too_large(limit));
         }
-        if out.len() == before {
+        if out.len() == previous_len {
             return Ok(out.into());
         }
     }
@@ -173,19 +196,19 @@ fn drain(name: &str, decoder: impl Read, limit: usize, held: &mut Held) -> Resul
 thread_local! {
     /// Reused for Snappy decompression, because allocating a buffer per request costs more than
     /// decompressing.
-    static UNSNAPPED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static DECOMPRESSION_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Larger decompression buffers are freed instead of reused.
-const KEPT_BYTES: usize = 2 << 20;
+const MAX_REUSED_BUFFER_BYTES: usize = 2 << 20;
 
 /// Decompresses a raw (unframed) Snappy block and calls `work` with the result. The block's declared length
 /// is checked against `limit` before any allocation.
-pub(super) fn unsnapped<R>(
+pub(super) fn with_snappy_decoded<R>(
     body: &[u8],
     limit: usize,
-    held: &mut Held,
-    work: impl FnOnce(&[u8], &mut Held) -> Result<R, Error>,
+    reservation: &mut InFlightReservation,
+    work: impl FnOnce(&[u8], &mut InFlightReservation) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let invalid = |error: snap::Error| Error::Invalid(format!("body is not a valid snappy block: {error}"));
     let declared = snap::raw::decompress_len(body).map_err(invalid)?;
@@ -194,18 +217,19 @@ pub(super) fn unsnapped<R>(
     }
     // Snappy's best case is a 3-byte copy element that produces 64 bytes, so a higher ratio cannot be valid.
     if declared / 64 > body.len() {
-        let text = format!("snappy block of {} bytes declares {declared}", body.len());
-        return Err(Error::Invalid(format!("body is not a valid snappy block: {text}")));
+        let message =
+            format!("a block of {} bytes cannot decompress to the declared {declared} bytes", body.len());
+        return Err(Error::Invalid(format!("body is not a valid snappy block: {message}")));
     }
-    held.grow(declared)?;
-    let mut buffer = UNSNAPPED.take();
+    reservation.grow(declared)?;
+    let mut buffer = DECOMPRESSION_BUFFER.take();
     if buffer.len() < declared {
         buffer.resize(declared, 0);
     }
-    let unpacked = snap::raw::Decoder::new().decompress(body, &mut buffer).map_err(invalid);
-    let result = unpacked.and_then(|len| work(&buffer[..len], held));
-    if buffer.capacity() <= KEPT_BYTES {
-        UNSNAPPED.set(buffer);
+    let decompressed = snap::raw::Decoder::new().decompress(body, &mut buffer).map_err(invalid);
+    let result = decompressed.and_then(|len| work(&buffer[..len], reservation));
+    if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
+        DECOMPRESSION_BUFFER.set(buffer);
     }
     result
 }

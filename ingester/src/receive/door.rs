@@ -6,15 +6,15 @@ use axum::response::Response;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 
-use super::header;
-use super::status::{self, Encoding};
+use super::header_value;
+use super::status::{self, OtlpEncoding};
 
 /// The gRPC status code for "not found", which OTLP/HTTP error bodies also use.
-const NOT_FOUND: i32 = 5;
+const GRPC_NOT_FOUND: i32 = 5;
 
 /// Returns whether a path looks like an ingestion endpoint of Tricord or another product.
 #[must_use]
-pub fn is_for_writes(path: &str) -> bool {
+pub fn is_write_path(path: &str) -> bool {
     let last = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     // Mimir and Loki use `push`, Thanos uses `receive`, and VictoriaMetrics uses `import`.
     matches!(last, "write" | "push" | "receive" | "traces" | "spans" | "logs" | "Export" | "upload" | "_bulk")
@@ -28,17 +28,23 @@ pub fn is_for_writes(path: &str) -> bool {
 pub async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
     if tricord_http_server::is_grpc(request.headers()) {
-        return tricord_http_server::grpc_unimplemented(
-            "this port does not take that: OTLP over gRPC goes to --otlp-grpc-listen (port 4317 by default)",
+        return tricord_http_server::grpc_unimplemented_response(
+            "this port does not serve this gRPC method; send OTLP over gRPC to --otlp-grpc-listen (port \
+             4317 by default)",
         );
     }
-    let text = format!(
-        "there is no {path} here: OTLP goes to /v1/metrics, /v1/traces and /v1/logs, Prometheus remote write to \
-         /api/v1/write, its text format to /api/v1/import/prometheus, spans of Zipkin to /api/v2/spans, logs of other \
-         senders to /loki/api/v1/push, /elasticsearch and /journald/upload"
+    let message = format!(
+        "unknown path {path}; send OTLP to /v1/metrics, /v1/traces and /v1/logs, Prometheus remote \
+         write to /api/v1/write, the Prometheus text format to /api/v1/import/prometheus, Zipkin spans \
+         to /api/v2/spans, and other logs to /loki/api/v1/push, /elasticsearch or /journald/upload"
     );
-    let encoding = Encoding::from_content_type(header(request.headers(), &CONTENT_TYPE));
-    status::refused(StatusCode::NOT_FOUND, NOT_FOUND, &text, encoding.unwrap_or(Encoding::Json))
+    let encoding = OtlpEncoding::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
+    status::status_response(
+        StatusCode::NOT_FOUND,
+        GRPC_NOT_FOUND,
+        &message,
+        encoding.unwrap_or(OtlpEncoding::Json),
+    )
 }
 
 #[cfg(test)]
@@ -52,7 +58,7 @@ mod tests {
     use crate::testing::setup;
     use crate::{Config, grpc_routes, router};
 
-    async fn knock(
+    async fn send(
         router: axum::Router,
         request: http::request::Builder,
     ) -> (StatusCode, http::HeaderMap, String) {
@@ -63,39 +69,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unknown_paths_name_the_known_ones() {
+    async fn not_found_response_lists_supported_paths() {
         let routes = router(setup(Config::default()).ingester).fallback(not_found);
         for path in ["/", "/v1/traces/v1/traces", "/api/v1/push", "/v1/trace"] {
             for content_type in ["application/json", "application/x-protobuf", "text/plain"] {
                 let request = Request::post(path).header("content-type", content_type);
-                let (status, _, text) = knock(routes.clone(), request).await;
+                let (status, _, text) = send(routes.clone(), request).await;
                 assert_eq!(status, StatusCode::NOT_FOUND);
-                assert!(text.contains(&format!("there is no {path} here")), "{text}");
+                assert!(text.contains(&format!("unknown path {path};")), "{text}");
                 assert!(text.contains("/v1/metrics, /v1/traces and /v1/logs"), "{text}");
             }
         }
-        let (status, headers, text) = knock(routes, Request::get("/v1/traces")).await;
+        let (status, headers, text) = send(routes, Request::get("/v1/traces")).await;
         assert_eq!((status, &headers["allow"]), (StatusCode::METHOD_NOT_ALLOWED, &"POST".parse().unwrap()));
-        assert!(text.contains("takes POST"), "{text}");
+        assert!(text.contains("requires POST"), "{text}");
     }
 
     #[tokio::test]
-    async fn each_protocol_is_sent_to_its_port() {
+    async fn wrong_port_error_names_the_correct_port() {
         let setup = setup(Config::default());
         let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
         let routes = router(Arc::clone(&setup.ingester)).fallback(not_found);
         let grpc = Request::post(export).header("content-type", "application/grpc");
-        let (_, headers, _) = knock(routes, grpc).await;
+        let (_, headers, _) = send(routes, grpc).await;
         assert_eq!(&headers["grpc-status"], "12");
         assert!(headers["grpc-message"].to_str().unwrap().contains("4317"), "{headers:?}");
         let routes = grpc_routes(setup.ingester).into_axum_router();
         let json = Request::post(export).header("content-type", "application/json");
-        let (status, _, text) = knock(routes, json).await;
+        let (status, _, text) = send(routes, json).await;
         assert!(status == StatusCode::UNSUPPORTED_MEDIA_TYPE && text.contains("4318"), "{status} {text}");
     }
 
     #[test]
-    fn paths_of_senders_are_known() {
+    fn recognizes_write_paths() {
         for path in [
             "/api/v1/write",
             "/api/v1/push",
@@ -106,10 +112,10 @@ mod tests {
             "/_bulk",
             "/elasticsearch/_license",
         ] {
-            assert!(is_for_writes(path), "{path}");
+            assert!(is_write_path(path), "{path}");
         }
         for path in ["/", "/api/v1/query", "/metrics", "/api/v1/labels", "/ui/cluster"] {
-            assert!(!is_for_writes(path), "{path}");
+            assert!(!is_write_path(path), "{path}");
         }
     }
 }

@@ -18,17 +18,17 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use tonic::service::Routes;
 
-use super::body::{self, Packing};
+use super::body::{self, ContentEncoding};
 use super::otlp::write;
-use super::status::{self, Encoding};
-use super::{Observed, header, late, tenant};
-use crate::decode::otlp::Signal;
+use super::status::{self, OtlpEncoding};
+use super::{RequestMetricsGuard, header_value, late, tenant_from_headers};
+use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
-use crate::outcome::Outcome;
+use crate::outcome::WriteOutcome;
 
 /// A one-byte compression flag followed by a four-byte message length.
-const PREFIX: usize = 5;
+const FRAME_HEADER_BYTES: usize = 5;
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
@@ -36,103 +36,118 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 pub fn routes(ingester: Arc<Ingester>) -> Routes {
     let mut routes = Routes::default();
     let router = std::mem::take(routes.axum_router_mut());
-    let service = |signal: Signal| {
+    let service = |signal: OtlpSignal| {
         let ingester = Arc::clone(&ingester);
         post(move |request| export(ingester, signal, request))
     };
     let router = router
-        .route("/opentelemetry.proto.collector.metrics.v1.MetricsService/Export", service(Signal::Metrics))
-        .route("/opentelemetry.proto.collector.trace.v1.TraceService/Export", service(Signal::Traces))
-        .route("/opentelemetry.proto.collector.logs.v1.LogsService/Export", service(Signal::Logs));
-    *routes.axum_router_mut() = router.layer(from_fn(late::answer));
+        .route(
+            "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
+            service(OtlpSignal::Metrics),
+        )
+        .route("/opentelemetry.proto.collector.trace.v1.TraceService/Export", service(OtlpSignal::Traces))
+        .route("/opentelemetry.proto.collector.logs.v1.LogsService/Export", service(OtlpSignal::Logs));
+    *routes.axum_router_mut() = router.layer(from_fn(late::apply_delay));
     routes
 }
 
-async fn export(ingester: Arc<Ingester>, signal: Signal, request: Request) -> Response {
+async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -> Response {
     if !tricord_http_server::is_grpc(request.headers()) {
-        return tricord_http_server::grpc_only();
+        return tricord_http_server::grpc_only_response();
     }
-    let observed = Observed::new(&ingester, "otlp_grpc");
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "otlp_grpc");
     let tenant = request.headers().get(tricord_model::Tenant::HEADER).and_then(|name| name.to_str().ok());
     let span = tracing::info_span!(
         target: "tricord::request",
         "otlp_grpc",
         otel.name = format!("Export {}", signal.as_str()),
         otel.kind = "server",
-        traceparent = header(request.headers(), &HeaderName::from_static("traceparent")),
+        traceparent = header_value(request.headers(), &HeaderName::from_static("traceparent")),
         tenant = tenant.unwrap_or(tricord_model::Tenant::DEFAULT),
         otel.status = tracing::field::Empty,
     );
-    let result = tracing::Instrument::instrument(received(&observed, signal, request), span.clone()).await;
+    let result = tracing::Instrument::instrument(ingest(&metrics_guard, signal, request), span.clone()).await;
     match result {
         Ok(outcome) => {
-            observed.answered("0".to_owned());
-            success(&status::answer(signal, &outcome.rejected))
+            metrics_guard.record_code("0".to_owned());
+            success_response(&status::encode_export_response(signal, &outcome.rejected))
         }
         Err(error) => {
             span.record("otel.status", "error");
-            observed.answered((error.grpc_code() as i32).to_string());
-            let mut response = status::grpc(&error).into_http::<Body>();
-            accept_encoding(response.headers_mut());
-            late::mark(&mut response, &error);
+            metrics_guard.record_code((error.grpc_code() as i32).to_string());
+            let mut response = status::to_grpc_status(&error).into_http::<Body>();
+            set_accept_encoding(response.headers_mut());
+            late::delay_if_rate_limited(&mut response, &error);
             response
         }
     }
 }
 
-async fn received(observed: &Observed<'_>, signal: Signal, request: Request) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+async fn ingest(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    signal: OtlpSignal,
+    request: Request,
+) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    let content_type = header(&parts.headers, &CONTENT_TYPE);
+    let content_type = header_value(&parts.headers, &CONTENT_TYPE);
     if !matches!(content_type, "application/grpc" | "application/grpc+proto") {
-        return Err(Error::Unsupported(format!("content type {content_type:?}: use application/grpc")));
+        return Err(Error::Unsupported(format!(
+            "unsupported content type {content_type:?}; use application/grpc"
+        )));
     }
     // The response lists the supported encodings in `grpc-accept-encoding`.
-    let packing = Packing::from_name(header(&parts.headers, &ENCODING)).ok_or_else(|| {
-        let given = header(&parts.headers, &ENCODING);
-        Error::NotImplemented(format!("compression {given:?}: use none, gzip, deflate or zstd"))
-    })?;
-    let tenant = tenant(&parts.headers)?;
-    let mut held = ingester.in_flight.begin();
-    let limit = config.max_body_bytes.as_usize() + PREFIX;
-    let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
-    let (packed, message) = unframe(body)?;
-    let packing = match (packed, packing) {
-        (false, _) => Packing::None,
-        (true, Packing::None) => {
+    let compression =
+        ContentEncoding::from_name(header_value(&parts.headers, &ENCODING)).ok_or_else(|| {
+            let value = header_value(&parts.headers, &ENCODING);
+            Error::NotImplemented(format!(
+                "unsupported compression {value:?}; use none, gzip, deflate or zstd"
+            ))
+        })?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+    let mut reservation = ingester.in_flight.begin();
+    let limit = config.max_body_bytes.as_usize() + FRAME_HEADER_BYTES;
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let (is_compressed, message) = parse_frame(body)?;
+    let compression = match (is_compressed, compression) {
+        (false, _) => ContentEncoding::None,
+        (true, ContentEncoding::None) => {
             return Err(Error::Invalid(
                 "message is marked as compressed, but grpc-encoding is not set".to_owned(),
             ));
         }
-        (true, packing) => packing,
+        (true, compression) => compression,
     };
-    write(observed, &tenant, signal, Encoding::Protobuf, packing, message, held).await
+    write(metrics_guard, &tenant, signal, OtlpEncoding::Protobuf, compression, message, reservation).await
 }
 
 /// Parses the body of a unary call. Returns the compression flag and the message.
-fn unframe(mut body: Bytes) -> Result<(bool, Bytes), Error> {
-    if body.len() < PREFIX {
-        return Err(Error::Invalid("request ends before its message".to_owned()));
+fn parse_frame(mut body: Bytes) -> Result<(bool, Bytes), Error> {
+    if body.len() < FRAME_HEADER_BYTES {
+        return Err(Error::Invalid("request body is shorter than a gRPC message header".to_owned()));
     }
-    let packed = match body.get_u8() {
+    let is_compressed = match body.get_u8() {
         0 => false,
         1 => true,
-        flag => return Err(Error::Invalid(format!("message has the unknown flag {flag}"))),
+        flag => return Err(Error::Invalid(format!("gRPC message has invalid compression flag {flag}"))),
     };
     let length = body.get_u32() as usize;
     if body.len() != length {
-        return Err(Error::Invalid(format!("message declares {length} bytes, {} came", body.len())));
+        return Err(Error::Invalid(format!(
+            "gRPC message declares {length} bytes, but {} were received",
+            body.len()
+        )));
     }
-    Ok((packed, body))
+    Ok((is_compressed, body))
 }
 
-fn accept_encoding(headers: &mut HeaderMap) {
+fn set_accept_encoding(headers: &mut HeaderMap) {
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip,deflate,zstd"));
 }
 
-fn success(message: &[u8]) -> Response {
-    let mut framed = BytesMut::with_capacity(PREFIX + message.len());
+fn success_response(message: &[u8]) -> Response {
+    let mut framed = BytesMut::with_capacity(FRAME_HEADER_BYTES + message.len());
     framed.extend_from_slice(&[0]);
     framed.extend_from_slice(&(message.len() as u32).to_be_bytes());
     framed.extend_from_slice(message);
@@ -142,6 +157,6 @@ fn success(message: &[u8]) -> Response {
         [Ok::<_, std::convert::Infallible>(Frame::data(framed.freeze())), Ok(Frame::trailers(trailers))];
     let mut response = Response::new(Body::new(StreamBody::new(futures::stream::iter(frames))));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    accept_encoding(response.headers_mut());
+    set_accept_encoding(response.headers_mut());
     response
 }

@@ -10,24 +10,24 @@ use axum::response::Response;
 use crate::error::Error;
 
 /// Well below client timeouts, which are at least 5 seconds.
-const MOST: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// A response extension that [`apply_delay`] reads.
 #[derive(Clone, Copy)]
-struct Late(Duration);
+struct ResponseDelay(Duration);
 
 /// If `error` is a rate limit error, marks the response to be delayed until a retry can succeed, but by at
 /// most [`MAX_DELAY`].
-pub(super) fn mark(response: &mut Response, error: &Error) {
+pub(super) fn delay_if_rate_limited(response: &mut Response, error: &Error) {
     if let Error::RateLimited { retry_after, .. } = error {
-        response.extensions_mut().insert(Late((*retry_after).min(MOST)));
+        response.extensions_mut().insert(ResponseDelay((*retry_after).min(MAX_DELAY)));
     }
 }
 
 /// Middleware that delays marked responses. The request's memory has been released before the delay starts.
-pub(super) async fn answer(request: Request, next: Next) -> Response {
+pub(super) async fn apply_delay(request: Request, next: Next) -> Response {
     let response = next.run(request).await;
-    if let Some(Late(wait)) = response.extensions().get() {
+    if let Some(ResponseDelay(wait)) = response.extensions().get() {
         tokio::time::sleep(*wait).await;
     }
     response

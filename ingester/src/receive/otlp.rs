@@ -8,84 +8,103 @@ use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_model::Tenant;
 
-use super::arrived::{self, Routing};
-use super::body::{self, Packing};
-use super::status::{self, Encoding};
-use super::{Observed, header, tenant};
-use crate::decode::Allowance;
+use super::arrived::{self, RoutingContext};
+use super::body::{self, ContentEncoding};
+use super::status::{self, OtlpEncoding};
+use super::{RequestMetricsGuard, header_value, tenant_from_headers};
+use crate::decode::DecodeBudget;
 use crate::decode::logs;
-use crate::decode::otlp::{Signal, decode_traces, json_with_valid_text, to_protobuf, with_valid_text};
+use crate::decode::otlp::{OtlpSignal, decode_traces, repair_json_utf8, repair_protobuf_utf8, to_protobuf};
 use crate::error::Error;
-use crate::in_flight::Held;
+use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
-use crate::outcome::Outcome;
+use crate::outcome::WriteOutcome;
 use crate::route::RecordIdentity;
-use crate::translate::{Translation, translate};
+use crate::translate::{TranslationConfig, translate};
 
 /// Handles `POST /v1/{metrics,traces,logs}`.
-pub(super) async fn export(ingester: Arc<Ingester>, signal: Signal, request: Request) -> Response {
-    let observed = Observed::new(&ingester, "otlp_http");
-    let encoding = Encoding::from_content_type(header(request.headers(), &CONTENT_TYPE));
+pub(super) async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -> Response {
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "otlp_http");
+    let encoding = OtlpEncoding::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
     // A request with an unsupported content type was probably sent by hand, so respond in JSON.
-    let answer_in = encoding.unwrap_or(Encoding::Json);
-    let response = match received(&observed, signal, encoding, request).await {
-        Ok(outcome) => status::accepted(signal, &outcome.rejected, answer_in),
-        Err(error) => status::failed(&error, answer_in),
+    let response_encoding = encoding.unwrap_or(OtlpEncoding::Json);
+    let response = match ingest(&metrics_guard, signal, encoding, request).await {
+        Ok(outcome) => status::success_response(signal, &outcome.rejected, response_encoding),
+        Err(error) => status::error_response(&error, response_encoding),
     };
-    observed.response(response)
+    metrics_guard.record_response(response)
 }
 
-async fn received(
-    observed: &Observed<'_>,
-    signal: Signal,
-    encoding: Option<Encoding>,
+async fn ingest(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    signal: OtlpSignal,
+    encoding: Option<OtlpEncoding>,
     request: Request,
-) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let (parts, body) = request.into_parts();
     let encoding = encoding.ok_or_else(|| {
-        let given = header(&parts.headers, &CONTENT_TYPE);
-        Error::Unsupported(format!("content type {given:?}: use application/x-protobuf or application/json"))
+        let content_type = header_value(&parts.headers, &CONTENT_TYPE);
+        Error::Unsupported(format!(
+            "unsupported content type {content_type:?}; use application/x-protobuf or application/json"
+        ))
     })?;
-    let packing = otlp_packing(header(&parts.headers, &CONTENT_ENCODING))?;
-    let tenant = tenant(&parts.headers)?;
-    let mut held = ingester.in_flight.begin();
+    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+    let mut reservation = ingester.in_flight.begin();
     let config = &ingester.config;
     let limit = config.max_body_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
-    let result = write(observed, &tenant, signal, encoding, packing, body.clone(), held).await;
-    result.map_err(|error| body::with_header_hint(error, &body, packing, encoding == Encoding::Json))
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let result =
+        write(metrics_guard, &tenant, signal, encoding, compression, body.clone(), reservation).await;
+    result.map_err(|error| body::with_header_hint(error, &body, compression, encoding == OtlpEncoding::Json))
 }
 
 /// Parses a `Content-Encoding` header for the receivers that do not support Snappy.
-pub(super) fn otlp_packing(name: &str) -> Result<Packing, Error> {
+pub(super) fn parse_content_encoding(name: &str) -> Result<ContentEncoding, Error> {
     // A client that uses Snappy is probably sending remote write.
-    let meant = if name == "snappy" { "; remote write goes to /api/v1/write" } else { "" };
-    Packing::from_name(name).ok_or_else(|| {
-        Error::Unsupported(format!("encoding {name:?}: use none, gzip, deflate or zstd{meant}"))
+    let hint = if name == "snappy" { ", or send remote write to /api/v1/write" } else { "" };
+    ContentEncoding::from_name(name).ok_or_else(|| {
+        Error::Unsupported(format!(
+            "unsupported content encoding {name:?}; use none, gzip, deflate or zstd{hint}"
+        ))
     })
 }
 
 /// Decompresses, decodes and writes a complete body. If decoding fails because of invalid UTF-8, repairs the
 /// body and tries again.
 pub(super) async fn write(
-    observed: &Observed<'_>,
+    metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
-    signal: Signal,
-    encoding: Encoding,
-    packing: Packing,
+    signal: OtlpSignal,
+    encoding: OtlpEncoding,
+    compression: ContentEncoding,
     body: Bytes,
-    held: Held,
-) -> Result<Outcome, Error> {
-    let sent = body.clone();
-    let reason = match write_as_sent(observed, tenant, signal, encoding, packing, sent, held).await {
-        Err(Error::Invalid(reason)) => reason,
-        result => return result,
-    };
-    if let Some((body, held)) = repaired(observed.ingester, tenant, signal, encoding, packing, body).await? {
-        let outcome = write_as_sent(observed, tenant, signal, encoding, Packing::None, body, held).await;
+    reservation: InFlightReservation,
+) -> Result<WriteOutcome, Error> {
+    let original = body.clone();
+    let reason =
+        match write_unmodified(metrics_guard, tenant, signal, encoding, compression, original, reservation)
+            .await
+        {
+            Err(Error::Invalid(reason)) => reason,
+            result => return result,
+        };
+    if let Some((body, reservation)) =
+        repair_utf8(metrics_guard.ingester, tenant, signal, encoding, compression, body).await?
+    {
+        let outcome = write_unmodified(
+            metrics_guard,
+            tenant,
+            signal,
+            encoding,
+            ContentEncoding::None,
+            body,
+            reservation,
+        )
+        .await;
         return outcome.map(|mut outcome| {
-            outcome.rejected.reason("text that is not UTF-8 is stored with U+FFFD for what is wrong in it");
+            outcome.rejected.add_reason("request contains invalid UTF-8, which was replaced with U+FFFD");
             outcome
         });
     }
@@ -94,90 +113,91 @@ pub(super) async fn write(
 
 /// Replaces invalid UTF-8 in a rejected body. Returns the repaired body and its memory reservation, or `None`
 /// if invalid UTF-8 did not cause the rejection.
-async fn repaired(
+async fn repair_utf8(
     ingester: &Ingester,
     tenant: &Tenant,
-    signal: Signal,
-    encoding: Encoding,
-    packing: Packing,
+    signal: OtlpSignal,
+    encoding: OtlpEncoding,
+    compression: ContentEncoding,
     body: Bytes,
-) -> Result<Option<(Bytes, Held)>, Error> {
-    let (mut held, limit) = (ingester.in_flight.begin(), ingester.config.max_body_bytes.as_usize());
-    held.grow(body.len())?;
+) -> Result<Option<(Bytes, InFlightReservation)>, Error> {
+    let (mut reservation, limit) = (ingester.in_flight.begin(), ingester.config.max_body_bytes.as_usize());
+    reservation.grow(body.len())?;
     let work = move || {
-        let body = body::unpack(packing, body, limit, &mut held)?;
+        let body = body::decompress(compression, body, limit, &mut reservation)?;
         // Each invalid byte can become a three-byte U+FFFD.
-        held.grow(body.len().saturating_mul(3))?;
+        reservation.grow(body.len().saturating_mul(3))?;
         let valid = match encoding {
-            Encoding::Json => json_with_valid_text(&body),
-            Encoding::Protobuf => with_valid_text(signal, &body),
+            OtlpEncoding::Json => repair_json_utf8(&body),
+            OtlpEncoding::Protobuf => repair_protobuf_utf8(signal, &body),
         };
-        Ok(valid.map(|body| (Bytes::from(body), held)))
+        Ok(valid.map(|body| (Bytes::from(body), reservation)))
     };
     // The maximum cost moves this rare work to the blocking pool, so that it does not delay other requests.
-    ingester.compute(tenant, usize::MAX, work).await
+    ingester.run_cpu_work(tenant, usize::MAX, work).await
 }
 
-async fn write_as_sent(
-    observed: &Observed<'_>,
+async fn write_unmodified(
+    metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
-    signal: Signal,
-    encoding: Encoding,
-    packing: Packing,
+    signal: OtlpSignal,
+    encoding: OtlpEncoding,
+    compression: ContentEncoding,
     body: Bytes,
-    held: Held,
-) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+    reservation: InFlightReservation,
+) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let translation = config.otlp.clone();
     let size = body.len();
     // Estimate the decompressed size. The compression ratio is typically about 10.
-    let cost = if packing == Packing::None { size } else { size.saturating_mul(8) };
-    let decode = move |held: &mut Held, routing: Routing<'_>| {
-        let body = body::unpack(packing, body.clone(), limit, held)?;
+    let cost = if compression == ContentEncoding::None { size } else { size.saturating_mul(8) };
+    let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+        let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let size = body.len();
-        let body = if encoding == Encoding::Json { Bytes::from(to_protobuf(signal, &body)?) } else { body };
-        decode(signal, &body, &translation, decoded_limit, held, routing)?;
+        let body =
+            if encoding == OtlpEncoding::Json { Bytes::from(to_protobuf(signal, &body)?) } else { body };
+        decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing)?;
         Ok(size)
     };
-    arrived::write(observed, tenant, cost, held, decode).await
+    arrived::write(metrics_guard, tenant, cost, reservation, decode).await
 }
 
 /// Decodes and routes a protobuf request, and reserves memory for the result.
-fn decode(
-    signal: Signal,
+fn decode_protobuf(
+    signal: OtlpSignal,
     body: &Bytes,
-    translation: &Translation,
+    translation: &TranslationConfig,
     decoded_limit: usize,
-    held: &mut Held,
-    mut routing: Routing<'_>,
+    reservation: &mut InFlightReservation,
+    mut routing: RoutingContext<'_>,
 ) -> Result<(), Error> {
-    let mut allowance = Allowance::new(decoded_limit);
+    let mut budget = DecodeBudget::new(decoded_limit);
     match signal {
-        Signal::Metrics => {
+        OtlpSignal::Metrics => {
             // The batches are usually smaller than the body. Any excess is reserved after decoding.
             let expected = body.len();
-            held.grow(expected)?;
-            let reserve = &mut |bytes: usize| held.grow(bytes);
-            routing.recalling(|sink| translate(body, translation, &mut allowance, reserve, sink))?;
-            held.grow(routing.router.bytes().saturating_sub(expected))
+            reservation.grow(expected)?;
+            let reserve = &mut |bytes: usize| reservation.grow(bytes);
+            routing.with_label_cache(|sink| translate(body, translation, &mut budget, reserve, sink))?;
+            reservation.grow(routing.router.bytes().saturating_sub(expected))
         }
-        Signal::Traces => {
-            held.grow(body.len())?;
-            let decoded = decode_traces(body, &mut allowance)?;
+        OtlpSignal::Traces => {
+            reservation.grow(body.len())?;
+            let decoded = decode_traces(body, &mut budget)?;
             // Routing copies resources and scopes, which can use far more memory than the body.
-            held.grow(allowance.used().saturating_sub(body.len()))?;
-            routing.router.take(decoded);
+            reservation.grow(budget.used().saturating_sub(body.len()))?;
+            routing.router.add_decoded(decoded);
             Ok(())
         }
-        Signal::Logs => {
-            let decode = |out: &mut logs::Recorder<'_>| logs::otlp::decode(body, out);
-            super::logs::record(
+        OtlpSignal::Logs => {
+            let decode = |out: &mut logs::RecordCollector<'_>| logs::otlp::decode(body, out);
+            super::logs::route_records(
                 RecordIdentity::from_body(body),
                 body.len(),
                 decoded_limit,
-                held,
+                reservation,
                 routing,
                 decode,
             )

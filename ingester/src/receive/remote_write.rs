@@ -7,31 +7,31 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
 
-use super::arrived::{self, Routing};
+use super::arrived::{self, RoutingContext};
 use super::body;
-use super::{Observed, failed, header, tenant};
-use crate::decode::{Allowance, remote_write, remote_write_v2};
+use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
+use crate::decode::{DecodeBudget, remote_write, remote_write_v2};
 use crate::error::Error;
-use crate::in_flight::Held;
+use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
-use crate::outcome::{Outcome, Written};
+use crate::outcome::{WriteOutcome, WrittenCounts};
 
 /// The protocol version, which determines the protobuf message in the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum RemoteWriteVersion {
     /// `prometheus.WriteRequest`.
     V1,
     /// `io.prometheus.write.v2.Request`.
     V2,
 }
 
-impl Version {
+impl RemoteWriteVersion {
     /// Returns the version that a content type specifies. The default is 1.0 if the content type or its
     /// `proto` parameter is missing.
-    pub(super) fn from_content_type(text: &str) -> Option<Self> {
-        let mut parts = text.split(';').map(str::trim);
-        let kind = parts.next().unwrap_or_default();
-        if !kind.is_empty() && !kind.eq_ignore_ascii_case("application/x-protobuf") {
+    pub(super) fn from_content_type(content_type: &str) -> Option<Self> {
+        let mut parts = content_type.split(';').map(str::trim);
+        let media_type = parts.next().unwrap_or_default();
+        if !media_type.is_empty() && !media_type.eq_ignore_ascii_case("application/x-protobuf") {
             return None;
         }
         let proto = parts.find_map(|part| {
@@ -48,88 +48,89 @@ impl Version {
 
 /// Handles `POST /api/v1/write`.
 pub(super) async fn write(ingester: Arc<Ingester>, request: Request) -> Response {
-    let version = Version::from_content_type(header(request.headers(), &CONTENT_TYPE));
-    let protocol = if version == Some(Version::V2) { "remote_write_v2" } else { "remote_write" };
-    let observed = Observed::new(&ingester, protocol);
-    let result = received(&observed, version, request).await;
-    observed.response(answer(version, result))
+    let version = RemoteWriteVersion::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
+    let protocol = if version == Some(RemoteWriteVersion::V2) { "remote_write_v2" } else { "remote_write" };
+    let metrics_guard = RequestMetricsGuard::new(&ingester, protocol);
+    let result = ingest(&metrics_guard, version, request).await;
+    metrics_guard.record_response(outcome_response(version, result))
 }
 
-async fn received(
-    observed: &Observed<'_>,
-    version: Option<Version>,
+async fn ingest(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    version: Option<RemoteWriteVersion>,
     request: Request,
-) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
     let version = version.ok_or_else(|| {
-        let given = header(&parts.headers, &CONTENT_TYPE);
-        let known = "use application/x-protobuf, for 2.0 with proto=io.prometheus.write.v2.Request";
+        let value = header_value(&parts.headers, &CONTENT_TYPE);
+        let hint = "use application/x-protobuf (with proto=io.prometheus.write.v2.Request for 2.0)";
         Error::Unsupported(format!(
-            "content type {given:?}: {known}; send OTLP to /v1/metrics and the text format to /api/v1/import/prometheus"
+            "unsupported content type {value:?}; {hint}, or send OTLP to /v1/metrics and the text \
+             format to /api/v1/import/prometheus"
         ))
     })?;
-    snappy(&parts.headers)?;
-    let tenant = tenant(&parts.headers)?;
-    let mut held = ingester.in_flight.begin();
+    require_snappy(&parts.headers)?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+    let mut reservation = ingester.in_flight.begin();
     let limit = config.max_remote_write_bytes.as_usize();
-    let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let decoded_limit = config.max_decoded_bytes.as_usize();
     // Snappy compresses most requests by a factor of about 4.
     let cost = body.len().saturating_mul(4);
-    let decode = move |held: &mut Held, mut routing: Routing<'_>| {
-        body::unsnapped(&body, limit, held, |body, held| {
-            let mut allowance = Allowance::new(decoded_limit);
+    let decode = move |reservation: &mut InFlightReservation, mut routing: RoutingContext<'_>| {
+        body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
+            let mut budget = DecodeBudget::new(decoded_limit);
             // The batches are usually smaller than the body. Any excess is reserved after decoding.
-            held.grow(body.len())?;
-            routing.recalling(|sink| match version {
-                Version::V1 => remote_write::decode(body, &mut allowance, sink),
-                Version::V2 => remote_write_v2::decode(body, &mut allowance, sink),
+            reservation.grow(body.len())?;
+            routing.with_label_cache(|sink| match version {
+                RemoteWriteVersion::V1 => remote_write::decode(body, &mut budget, sink),
+                RemoteWriteVersion::V2 => remote_write_v2::decode(body, &mut budget, sink),
             })?;
-            held.grow(routing.router.bytes().saturating_sub(body.len()))?;
+            reservation.grow(routing.router.bytes().saturating_sub(body.len()))?;
             Ok(body.len())
         })
     };
-    arrived::write(observed, &tenant, cost, held, decode).await
+    arrived::write(metrics_guard, &tenant, cost, reservation, decode).await
 }
 
 /// Checks that the content encoding is Snappy, the only one that remote write supports. A missing header also
 /// means Snappy.
-fn snappy(headers: &HeaderMap) -> Result<(), Error> {
-    match header(headers, &CONTENT_ENCODING) {
+fn require_snappy(headers: &HeaderMap) -> Result<(), Error> {
+    match header_value(headers, &CONTENT_ENCODING) {
         "" => Ok(()),
-        given if given.eq_ignore_ascii_case("snappy") => Ok(()),
-        given => Err(Error::Unsupported(format!(
-            "content encoding {given:?}: use snappy, or /v1/metrics for OTLP"
+        value if value.eq_ignore_ascii_case("snappy") => Ok(()),
+        value => Err(Error::Unsupported(format!(
+            "unsupported content encoding {value:?}; use snappy, or send OTLP to /v1/metrics"
         ))),
     }
 }
 
-fn answer(version: Option<Version>, result: Result<Outcome, Error>) -> Response {
+fn outcome_response(version: Option<RemoteWriteVersion>, result: Result<WriteOutcome, Error>) -> Response {
     let (mut response, written) = match &result {
-        Ok(Outcome { written, rejected }) if !rejected.fails() => {
+        Ok(WriteOutcome { written, rejected }) if !rejected.is_failure() => {
             (StatusCode::NO_CONTENT.into_response(), *written)
         }
-        Ok(Outcome { written, rejected }) => {
+        Ok(WriteOutcome { written, rejected }) => {
             // The valid data has been written. On a 400, the client drops the request and logs the reasons.
-            let text = format!(
-                "{} samples and {} exemplars were refused: {}\n",
+            let message = format!(
+                "{} samples and {} exemplars were rejected: {}\n",
                 rejected.samples,
                 rejected.exemplars,
                 rejected.reasons.join("; ")
             );
-            ((StatusCode::BAD_REQUEST, text).into_response(), *written)
+            ((StatusCode::BAD_REQUEST, message).into_response(), *written)
         }
         Err(error) => {
             let written = match error {
                 Error::Unavailable { written, .. } => **written,
-                _ => Written::default(),
+                _ => WrittenCounts::default(),
             };
-            (failed(error, (error.http_status(), format!("{error}\n"))), written)
+            (error_response(error, (error.http_status(), format!("{error}\n"))), written)
         }
     };
-    if version == Some(Version::V2) {
+    if version == Some(RemoteWriteVersion::V2) {
         for (name, count) in [
             ("x-prometheus-remote-write-samples-written", written.samples),
             ("x-prometheus-remote-write-histograms-written", written.histograms),

@@ -7,21 +7,21 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use tricord_model::protobuf::put;
 
-use crate::decode::otlp::Signal;
+use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
-use crate::outcome::Rejected;
+use crate::outcome::Rejections;
 
 /// The serialization format of an OTLP body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(super) enum OtlpEncoding {
     Protobuf,
     Json,
 }
 
-impl Encoding {
+impl OtlpEncoding {
     /// Returns the encoding for a content type, ignoring its parameters.
-    pub(super) fn from_content_type(text: &str) -> Option<Self> {
-        match text.split(';').next().unwrap_or_default().trim() {
+    pub(super) fn from_content_type(content_type: &str) -> Option<Self> {
+        match content_type.split(';').next().unwrap_or_default().trim() {
             t if t.eq_ignore_ascii_case("application/x-protobuf") => Some(Self::Protobuf),
             t if t.eq_ignore_ascii_case("application/json") => Some(Self::Json),
             _ => None,
@@ -44,38 +44,47 @@ impl Encoding {
 }
 
 /// Builds an HTTP response whose body is a `google.rpc.Status`.
-pub(super) fn refused(status: StatusCode, code: i32, text: &str, encoding: Encoding) -> Response {
+pub(super) fn status_response(
+    status: StatusCode,
+    code: i32,
+    message: &str,
+    encoding: OtlpEncoding,
+) -> Response {
     let body = match encoding {
-        Encoding::Protobuf => begin(code, text),
-        Encoding::Json => serde_json::json!({"code": code, "message": text}).to_string().into_bytes(),
+        OtlpEncoding::Protobuf => encode_status(code, message),
+        OtlpEncoding::Json => serde_json::json!({"code": code, "message": message}).to_string().into_bytes(),
     };
     encoding.response(status, body)
 }
 
 /// Builds the HTTP response for an error.
-pub(super) fn failed(error: &Error, encoding: Encoding) -> Response {
-    let answer = match encoding {
-        Encoding::Protobuf => encoding.response(error.http_status(), status(error)),
-        Encoding::Json => {
-            refused(error.http_status(), error.grpc_code() as i32, &error.to_string(), encoding)
+pub(super) fn error_response(error: &Error, encoding: OtlpEncoding) -> Response {
+    let response = match encoding {
+        OtlpEncoding::Protobuf => encoding.response(error.http_status(), encode_error_status(error)),
+        OtlpEncoding::Json => {
+            status_response(error.http_status(), error.grpc_code() as i32, &error.to_string(), encoding)
         }
     };
-    super::failed(error, answer)
+    super::error_response(error, response)
 }
 
 /// Builds the HTTP response for a successful or partially successful write.
-pub(super) fn accepted(signal: Signal, rejected: &Rejected, encoding: Encoding) -> Response {
+pub(super) fn success_response(
+    signal: OtlpSignal,
+    rejected: &Rejections,
+    encoding: OtlpEncoding,
+) -> Response {
     let body = match encoding {
-        Encoding::Protobuf => answer(signal, rejected),
-        Encoding::Json if rejected.is_empty() => b"{}".to_vec(),
-        Encoding::Json => {
+        OtlpEncoding::Protobuf => encode_export_response(signal, rejected),
+        OtlpEncoding::Json if rejected.is_empty() => b"{}".to_vec(),
+        OtlpEncoding::Json => {
             let name = match signal {
-                Signal::Metrics => "rejectedDataPoints",
-                Signal::Traces => "rejectedSpans",
-                Signal::Logs => "rejectedLogRecords",
+                OtlpSignal::Metrics => "rejectedDataPoints",
+                OtlpSignal::Traces => "rejectedSpans",
+                OtlpSignal::Logs => "rejectedLogRecords",
             };
             // The protobuf JSON mapping encodes 64-bit integers as strings.
-            let partial = serde_json::json!({name: count(signal, rejected).to_string(), "errorMessage": text(rejected)});
+            let partial = serde_json::json!({name: rejected_count(signal, rejected).to_string(), "errorMessage": error_message(rejected)});
             serde_json::json!({ "partialSuccess": partial }).to_string().into_bytes()
         }
     };
@@ -84,40 +93,40 @@ pub(super) fn accepted(signal: Signal, rejected: &Rejected, encoding: Encoding) 
 
 /// Encodes an `Export…ServiceResponse` as protobuf. `partial_success` is set only if there are rejections or
 /// warnings.
-pub(super) fn answer(signal: Signal, rejected: &Rejected) -> Vec<u8> {
+pub(super) fn encode_export_response(signal: OtlpSignal, rejected: &Rejections) -> Vec<u8> {
     let mut out = Vec::new();
     if !rejected.is_empty() {
         let mut partial = Vec::new();
-        put::varint(1, count(signal, rejected), &mut partial);
-        put::bytes(2, text(rejected).as_bytes(), &mut partial);
+        put::varint(1, rejected_count(signal, rejected), &mut partial);
+        put::bytes(2, error_message(rejected).as_bytes(), &mut partial);
         put::bytes(1, &partial, &mut out);
     }
     out
 }
 
-fn count(signal: Signal, rejected: &Rejected) -> u64 {
+fn rejected_count(signal: OtlpSignal, rejected: &Rejections) -> u64 {
     match signal {
-        Signal::Metrics => rejected.samples,
-        Signal::Traces => rejected.spans,
-        Signal::Logs => rejected.records,
+        OtlpSignal::Metrics => rejected.samples,
+        OtlpSignal::Traces => rejected.spans,
+        OtlpSignal::Logs => rejected.records,
     }
 }
 
-fn text(rejected: &Rejected) -> String {
+fn error_message(rejected: &Rejections) -> String {
     rejected.reasons.join("; ")
 }
 
 /// Encodes a `google.rpc.Status` without details as protobuf.
-fn begin(code: i32, text: &str) -> Vec<u8> {
+fn encode_status(code: i32, message: &str) -> Vec<u8> {
     let mut out = Vec::new();
     put::varint(1, code as u64, &mut out);
-    put::bytes(2, text.as_bytes(), &mut out);
+    put::bytes(2, message.as_bytes(), &mut out);
     out
 }
 
 /// Encodes an error as a protobuf `google.rpc.Status`, with `RetryInfo` if the request can be retried.
-pub(super) fn status(error: &Error) -> Vec<u8> {
-    let mut out = begin(error.grpc_code() as i32, &error.to_string());
+pub(super) fn encode_error_status(error: &Error) -> Vec<u8> {
+    let mut out = encode_status(error.grpc_code() as i32, &error.to_string());
     if let Some(wait) = error.retry_after() {
         let (mut duration, mut info, mut any) = (Vec::new(), Vec::new(), Vec::new());
         put::varint(1, wait.as_secs(), &mut duration);
@@ -131,6 +140,6 @@ pub(super) fn status(error: &Error) -> Vec<u8> {
 }
 
 /// Converts an error to a gRPC status.
-pub(super) fn grpc(error: &Error) -> tonic::Status {
-    tonic::Status::with_details(error.grpc_code(), error.to_string(), Bytes::from(status(error)))
+pub(super) fn to_grpc_status(error: &Error) -> tonic::Status {
+    tonic::Status::with_details(error.grpc_code(), error.to_string(), Bytes::from(encode_error_status(error)))
 }

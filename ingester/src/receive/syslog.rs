@@ -18,35 +18,35 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_model::Tenant;
 use tricord_runtime::{LogLimiter, Shutdown, now_ms};
 
-use self::frames::Frame;
-use super::arrived::{self, Routing};
-use super::{Observed, logs, writable};
-use crate::decode::logs::syslog::{Decoder, Origin};
+use self::frames::SyslogFrame;
+use super::arrived::{self, RoutingContext};
+use super::{RequestMetricsGuard, logs, writable_tenant};
+use crate::decode::logs::syslog::{MessageContext, SyslogDecoder};
 use crate::error::Error;
-use crate::in_flight::Held;
+use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
-use crate::outcome::{Outcome, Rejected};
+use crate::outcome::{Rejections, WriteOutcome};
 use crate::route::RecordIdentity;
 
 /// Capacity of the queue, including the per-message overhead. A burst of this size is accepted even if writes
 /// are stalled.
-const QUEUE_BYTES: u32 = 32 << 20;
-const MESSAGE_BYTES: usize = 64;
+const QUEUE_CAPACITY_BYTES: u32 = 32 << 20;
+const MESSAGE_OVERHEAD_BYTES: usize = 64;
 /// A batch is written when it reaches this size.
-const BATCH_BYTES: usize = 4 << 20;
+const TARGET_BATCH_BYTES: usize = 4 << 20;
 /// Maximum time that the first message of a batch waits for more messages.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_LINGER: Duration = Duration::from_millis(200);
 /// Maximum number of concurrent TCP connections. Each has its own read buffer.
 const MAX_CONNECTIONS: usize = 1024;
-const READ_BYTES: usize = 16 << 10;
+const READ_BUFFER_BYTES: usize = 16 << 10;
 const MAX_DATAGRAM_BYTES: usize = 64 << 10;
 /// A connection that is idle for this long is closed if at most [`MIN_FREE_CONNECTIONS`] connection slots are
 /// free.
-const SILENCE: Duration = Duration::from_secs(10);
-const FREE_CONNECTIONS: usize = MAX_CONNECTIONS / 8;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const MIN_FREE_CONNECTIONS: usize = MAX_CONNECTIONS / 8;
 /// Delay before retrying after a socket error.
-const AFTER_ERROR: Duration = Duration::from_millis(100);
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A syslog listen address and its tenant, configured as `HOST:PORT` or `TENANT@HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,16 +62,16 @@ impl SyslogAddress {
     ///
     /// # Errors
     /// [`Error::Invalid`] if a tenant name is invalid or reserved.
-    pub fn read_all(text: &str) -> Result<Vec<Self>, Error> {
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, Error> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-        let read = |part: &str| {
+        let parse = |part: &str| {
             let (tenant, address) = match part.rsplit_once('@') {
-                Some((name, address)) => (writable(name, "name before the @")?, address),
+                Some((name, address)) => (writable_tenant(name, "tenant name before the @")?, address),
                 None => (Tenant::default(), part),
             };
             Ok(Self { tenant, address: address.to_owned() })
         };
-        parts.map(read).collect()
+        parts.map(parse).collect()
     }
 }
 
@@ -87,14 +87,14 @@ impl SyslogListener {
     ///
     /// # Errors
     /// Returns an error if either socket cannot be bound.
-    pub async fn bind(of: SyslogAddress) -> Result<Self, tricord_http_server::Error> {
+    pub async fn bind(config: SyslogAddress) -> Result<Self, tricord_http_server::Error> {
         const FLAG: &str = "--syslog-listen";
-        let SyslogAddress { tenant, address } = of;
+        let SyslogAddress { tenant, address } = config;
         let tcp = tricord_http_server::bind(&address, FLAG).await?;
         // Use the bound TCP address, so that both sockets get the same port if port 0 was requested.
         let udp = async { UdpSocket::bind(tcp.local_addr()?).await }.await;
-        let refused = |source| tricord_http_server::Error::Listen { flag: FLAG, address, source };
-        Ok(Self { tenant, udp: udp.map_err(refused)?, tcp })
+        let listen_error = |source| tricord_http_server::Error::Listen { flag: FLAG, address, source };
+        Ok(Self { tenant, udp: udp.map_err(listen_error)?, tcp })
     }
 
     /// Returns the bound address.
@@ -107,16 +107,16 @@ impl SyslogListener {
 }
 
 /// A queued message. Dropping it releases its queue capacity.
-struct Waiting {
-    frame: Frame,
-    from: IpAddr,
-    _place: OwnedSemaphorePermit,
+struct QueuedMessage {
+    frame: SyslogFrame,
+    peer: IpAddr,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Messages that are written together.
 #[derive(Clone)]
 struct MessageBatch {
-    messages: Arc<Vec<Waiting>>,
+    messages: Arc<Vec<QueuedMessage>>,
     /// Total length of the messages in bytes.
     size: usize,
     /// Timestamp for messages without a usable one. It is fixed so that a retry writes the same records.
@@ -129,48 +129,52 @@ struct MessageBatch {
 
 /// The sending side of the message queue.
 #[derive(Clone)]
-struct Queue {
-    room: Arc<Semaphore>,
-    to: UnboundedSender<Waiting>,
+struct QueueSender {
+    capacity: Arc<Semaphore>,
+    sender: UnboundedSender<QueuedMessage>,
 }
 
-impl Queue {
-    fn new() -> (Self, UnboundedReceiver<Waiting>) {
+impl QueueSender {
+    fn new() -> (Self, UnboundedReceiver<QueuedMessage>) {
         // The semaphore bounds the queue in bytes, so the channel can be unbounded.
-        let (to, from) = unbounded_channel();
-        (Self { room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), to }, from)
+        let (sender, receiver) = unbounded_channel();
+        (Self { capacity: Arc::new(Semaphore::new(QUEUE_CAPACITY_BYTES as usize)), sender }, receiver)
     }
 
-    fn size(text: &[u8]) -> u32 {
-        u32::try_from(text.len() + MESSAGE_BYTES).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES)
+    fn queued_bytes(message: &[u8]) -> u32 {
+        u32::try_from(message.len() + MESSAGE_OVERHEAD_BYTES)
+            .unwrap_or(QUEUE_CAPACITY_BYTES)
+            .min(QUEUE_CAPACITY_BYTES)
     }
 
     /// Enqueues a message, waiting for capacity if necessary.
-    async fn push(&self, frame: Frame, from: IpAddr) {
-        if let Ok(place) = Arc::clone(&self.room).acquire_many_owned(Self::size(&frame.bytes)).await {
+    async fn push(&self, frame: SyslogFrame, peer: IpAddr) {
+        if let Ok(permit) =
+            Arc::clone(&self.capacity).acquire_many_owned(Self::queued_bytes(&frame.bytes)).await
+        {
             // Sending fails only during shutdown, after the receiver has been dropped.
-            let _ = self.to.send(Waiting { frame, from, _place: place });
+            let _ = self.sender.send(QueuedMessage { frame, peer, _permit: permit });
         }
     }
 
     /// Enqueues a message if there is capacity, and returns whether it was enqueued.
-    fn try_push(&self, text: &[u8], from: IpAddr) -> bool {
-        let place = Arc::clone(&self.room).try_acquire_many_owned(Self::size(text));
-        place.is_ok_and(|place| {
-            let frame = Frame { bytes: text.to_vec(), is_truncated: false };
-            self.to.send(Waiting { frame, from, _place: place }).is_ok()
+    fn try_push(&self, message: &[u8], peer: IpAddr) -> bool {
+        let permit = Arc::clone(&self.capacity).try_acquire_many_owned(Self::queued_bytes(message));
+        permit.is_ok_and(|permit| {
+            let frame = SyslogFrame { bytes: message.to_vec(), is_truncated: false };
+            self.sender.send(QueuedMessage { frame, peer, _permit: permit }).is_ok()
         })
     }
 }
 
 /// Receives syslog until shutdown, and then writes the messages that are still queued.
 pub(crate) async fn run_syslog(ingester: Arc<Ingester>, listener: SyslogListener, shutdown: Shutdown) {
-    let (queue, waiting) = Queue::new();
-    let writing = write_all(Arc::clone(&ingester), listener.tenant, waiting, shutdown.clone());
+    let (queue, receiver) = QueueSender::new();
+    let writing = write_batches(Arc::clone(&ingester), listener.tenant, receiver, shutdown.clone());
     let reading = async move {
         tokio::select! {
-            () = accept(&listener.tcp, &queue, &shutdown) => {}
-            () = datagrams(&ingester, &listener.udp, &queue) => {}
+            () = accept_connections(&listener.tcp, &queue, &shutdown) => {}
+            () = read_datagrams(&ingester, &listener.udp, &queue) => {}
             () = shutdown.cancelled() => {}
         }
     };
@@ -178,49 +182,54 @@ pub(crate) async fn run_syslog(ingester: Arc<Ingester>, listener: SyslogListener
     tokio::join!(reading, writing);
 }
 
-async fn accept(listener: &TcpListener, queue: &Queue, shutdown: &Shutdown) {
+async fn accept_connections(listener: &TcpListener, queue: &QueueSender, shutdown: &Shutdown) {
     let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(place) = Arc::clone(&connections).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&connections).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, address)) => {
                 let (queue, shutdown) = (queue.clone(), shutdown.clone());
                 let connections = Arc::clone(&connections);
                 tokio::spawn(async move {
-                    let _place = place;
-                    let is_full = || connections.available_permits() <= FREE_CONNECTIONS;
+                    let _permit = permit;
+                    let is_full = || connections.available_permits() <= MIN_FREE_CONNECTIONS;
                     tokio::select! {
-                        () = messages(stream, address.ip(), &queue, is_full) => {}
+                        () = read_connection(stream, address.ip(), &queue, is_full) => {}
                         () = shutdown.cancelled() => {}
                     }
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot take a syslog connection");
+                tracing::warn!(%error, "cannot accept syslog connection");
                 // The usual cause is the open file limit, so an immediate retry would fail too.
-                tokio::time::sleep(AFTER_ERROR).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
 }
 
 /// Enqueues the messages from a TCP connection until it closes.
-async fn messages(mut stream: TcpStream, from: IpAddr, queue: &Queue, is_full: impl Fn() -> bool) {
-    let (mut frames, mut buffer) = (frames::Frames::default(), vec![0; READ_BYTES]);
+async fn read_connection(
+    mut stream: TcpStream,
+    peer: IpAddr,
+    queue: &QueueSender,
+    is_full: impl Fn() -> bool,
+) {
+    let (mut frames, mut buffer) = (frames::FrameDecoder::default(), vec![0; READ_BUFFER_BYTES]);
     loop {
-        let read = match tokio::time::timeout(SILENCE, stream.read(&mut buffer)).await {
-            Ok(Ok(read @ 1..)) => read,
+        let len = match tokio::time::timeout(IDLE_TIMEOUT, stream.read(&mut buffer)).await {
+            Ok(Ok(len @ 1..)) => len,
             // Clients can be idle for days, so keep the connection unless slots are running out.
             Err(_) if !is_full() => continue,
             _ => break,
         };
-        frames.feed(&buffer[..read]);
+        frames.feed(&buffer[..len]);
         while let Some(message) = frames.next() {
-            queue.push(message, from).await;
+            queue.push(message, peer).await;
         }
     }
-    if let Some(message) = frames.rest() {
-        queue.push(message, from).await;
+    if let Some(message) = frames.finish() {
+        queue.push(message, peer).await;
     }
 }
 
@@ -228,46 +237,48 @@ async fn messages(mut stream: TcpStream, from: IpAddr, queue: &Queue, is_full: i
 /// fuzzing.
 #[doc(hidden)]
 #[must_use]
-pub fn split_messages(stream: &[u8], part: usize) -> Vec<Vec<u8>> {
-    let (mut frames, mut all) = (frames::Frames::default(), Vec::new());
-    for part in stream.chunks(part) {
-        frames.feed(part);
-        all.extend(std::iter::from_fn(|| frames.next()));
+pub fn split_messages(stream: &[u8], chunk_len: usize) -> Vec<Vec<u8>> {
+    let (mut frames, mut messages) = (frames::FrameDecoder::default(), Vec::new());
+    for chunk in stream.chunks(chunk_len) {
+        frames.feed(chunk);
+        messages.extend(std::iter::from_fn(|| frames.next()));
     }
-    all.extend(frames.rest());
-    all.into_iter().map(|frame| frame.bytes).collect()
+    messages.extend(frames.finish());
+    messages.into_iter().map(|frame| frame.bytes).collect()
 }
 
-async fn datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &Queue) {
-    let (mut buffer, dropped) = (vec![0; MAX_DATAGRAM_BYTES], LogLimiter::new(TELL_EVERY));
+async fn read_datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &QueueSender) {
+    let (mut buffer, log_limiter) = (vec![0; MAX_DATAGRAM_BYTES], LogLimiter::new(LOG_INTERVAL));
     loop {
-        let Ok((read, from)) = socket.recv_from(&mut buffer).await else {
-            tokio::time::sleep(AFTER_ERROR).await;
+        let Ok((len, peer)) = socket.recv_from(&mut buffer).await else {
+            tokio::time::sleep(ERROR_BACKOFF).await;
             continue;
         };
-        if read > 0 && !queue.try_push(&buffer[..read], from.ip()) {
-            ingester.metrics.rejected("overloaded", &Rejected { records: 1, ..Rejected::default() });
-            if let Some(others) = dropped.should_log() {
-                tracing::warn!(others, "syslog over UDP comes faster than it is written, and is dropped");
+        if len > 0 && !queue.try_push(&buffer[..len], peer.ip()) {
+            ingester
+                .metrics
+                .record_rejected("overloaded", &Rejections { records: 1, ..Rejections::default() });
+            if let Some(others) = log_limiter.should_log() {
+                tracing::warn!(others, "syslog queue is full; dropping UDP messages");
             }
         }
     }
 }
 
 /// Writes queued messages in batches until the queue is closed and empty.
-async fn write_all(
+async fn write_batches(
     ingester: Arc<Ingester>,
     tenant: Tenant,
-    mut waiting: UnboundedReceiver<Waiting>,
+    mut receiver: UnboundedReceiver<QueuedMessage>,
     shutdown: Shutdown,
 ) {
-    let failed = LogLimiter::new(TELL_EVERY);
-    while let Some(first) = waiting.recv().await {
+    let log_limiter = LogLimiter::new(LOG_INTERVAL);
+    while let Some(first) = receiver.recv().await {
         let arrival_ns = now_ms().saturating_mul(1_000_000);
         let (mut size, mut batch) = (first.frame.bytes.len(), vec![first]);
-        let until = tokio::time::Instant::now() + GATHER;
-        while size < BATCH_BYTES {
-            let Ok(Some(next)) = tokio::time::timeout_at(until, waiting.recv()).await else { break };
+        let deadline = tokio::time::Instant::now() + BATCH_LINGER;
+        while size < TARGET_BATCH_BYTES {
+            let Ok(Some(next)) = tokio::time::timeout_at(deadline, receiver.recv()).await else { break };
             size += next.frame.bytes.len();
             batch.push(next);
         }
@@ -278,18 +289,20 @@ async fn write_all(
             identity: RecordIdentity::unique(),
             accepted_ms: None,
         };
-        match write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await {
+        match write_with_retries(&ingester, &tenant, &batch, &log_limiter, &shutdown).await {
             // Only data nodes know the tenant's retention. Messages that they reject as too old, typically
             // from a device whose clock was never set, are written again with the arrival time.
-            Ok(Outcome { rejected, .. }) if rejected.records > 0 && rejected.accepted_logs.is_some() => {
+            Ok(WriteOutcome { rejected, .. }) if rejected.records > 0 && rejected.accepted_logs.is_some() => {
                 batch.accepted_ms = rejected.accepted_logs;
                 // A failure is logged, and the first write has already counted these messages as rejected.
-                let _ = write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await;
+                let _ = write_with_retries(&ingester, &tenant, &batch, &log_limiter, &shutdown).await;
             }
             Ok(_) => {}
             Err(error) => {
                 let records = batch.messages.len() as u64;
-                ingester.metrics.rejected(error.reason(), &Rejected { records, ..Rejected::default() });
+                ingester
+                    .metrics
+                    .record_rejected(error.reason(), &Rejections { records, ..Rejections::default() });
             }
         }
     }
@@ -300,16 +313,16 @@ async fn write_with_retries(
     ingester: &Ingester,
     tenant: &Tenant,
     batch: &MessageBatch,
-    failed: &LogLimiter,
+    log_limiter: &LogLimiter,
     shutdown: &Shutdown,
-) -> Result<Outcome, Error> {
+) -> Result<WriteOutcome, Error> {
     loop {
-        let error = match write(ingester, tenant, batch.clone()).await {
+        let error = match write_batch(ingester, tenant, batch.clone()).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        if let Some(others) = failed.should_log() {
-            tracing::warn!(%error, others, "syslog is not written");
+        if let Some(others) = log_limiter.should_log() {
+            tracing::warn!(%error, others, "cannot write syslog batch");
         }
         // During shutdown, each batch gets one attempt.
         if !error.retryable() || shutdown.is_triggered() {
@@ -321,28 +334,34 @@ async fn write_with_retries(
     }
 }
 
-async fn write(ingester: &Ingester, tenant: &Tenant, batch: MessageBatch) -> Result<Outcome, Error> {
+async fn write_batch(
+    ingester: &Ingester,
+    tenant: &Tenant,
+    batch: MessageBatch,
+) -> Result<WriteOutcome, Error> {
     let MessageBatch { messages, size, arrival_ns, identity, accepted_ms } = batch;
-    let observed = Observed::new(ingester, "syslog");
+    let metrics_guard = RequestMetricsGuard::new(ingester, "syslog");
     let config = ingester.config();
     let (decoded_limit, offset_seconds) =
         (config.max_decoded_bytes.as_usize(), config.syslog_offset.seconds());
-    let mut held = ingester.in_flight.begin();
-    held.grow(size)?;
-    let decode = move |held: &mut Held, routing: Routing<'_>| {
-        logs::record(identity, size, decoded_limit, held, routing, |out| {
+    let mut reservation = ingester.in_flight.begin();
+    reservation.grow(size)?;
+    let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
             out.now_ns = arrival_ns;
-            let mut decoder = accepted_ms.clone().map_or_else(Decoder::default, Decoder::for_rejected);
-            messages.iter().try_for_each(|Waiting { frame, from, .. }| {
-                let address = from.to_string();
-                let origin = Origin { address: &address, offset_seconds, is_truncated: frame.is_truncated };
+            let mut decoder =
+                accepted_ms.clone().map_or_else(SyslogDecoder::default, SyslogDecoder::for_rejected);
+            messages.iter().try_for_each(|QueuedMessage { frame, peer, .. }| {
+                let address = peer.to_string();
+                let origin =
+                    MessageContext { address: &address, offset_seconds, is_truncated: frame.is_truncated };
                 decoder.decode(&String::from_utf8_lossy(&frame.bytes), origin, out)
             })
         })?;
         Ok(size)
     };
-    let result = arrived::write(&observed, tenant, size, held, decode).await;
-    observed.answered(if result.is_ok() { "ok" } else { "error" }.to_owned());
+    let result = arrived::write(&metrics_guard, tenant, size, reservation, decode).await;
+    metrics_guard.record_code(if result.is_ok() { "ok" } else { "error" }.to_owned());
     result
 }
 

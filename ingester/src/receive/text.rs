@@ -9,83 +9,89 @@ use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_runtime::now_ms;
 
-use super::otlp::otlp_packing;
-use super::{Observed, body, failed, header, tenant};
-use crate::decode::Allowance;
-use crate::decode::text::{Options, decode};
+use super::otlp::parse_content_encoding;
+use super::{RequestMetricsGuard, body, error_response, header_value, tenant_from_headers};
+use crate::decode::DecodeBudget;
+use crate::decode::text::{TextOptions, decode};
 use crate::error::Error;
 use crate::ingester::Ingester;
-use crate::outcome::Outcome;
+use crate::outcome::WriteOutcome;
 
 /// Imports samples in the text exposition format.
 ///
 /// The query parameter `timestamp`, in milliseconds, applies to samples without a timestamp.
 /// `extra_label=name=value` adds a label to every series.
 pub(super) async fn import(ingester: Arc<Ingester>, request: Request) -> Response {
-    let observed = Observed::new(&ingester, "text");
-    let response = match received(&observed, request).await {
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "text");
+    let response = match ingest(&metrics_guard, request).await {
         Ok(outcome) if outcome.rejected.is_empty() => StatusCode::NO_CONTENT.into_response(),
-        Ok(Outcome { written, rejected }) => {
-            let text = format!(
-                "{} samples were written, {} refused: {}\n",
+        Ok(WriteOutcome { written, rejected }) => {
+            let message = format!(
+                "{} samples were written, {} rejected: {}\n",
                 written.samples,
                 rejected.samples,
                 rejected.reasons.join("; ")
             );
-            let status = if rejected.fails() { StatusCode::BAD_REQUEST } else { StatusCode::OK };
-            (status, text).into_response()
+            let status = if rejected.is_failure() { StatusCode::BAD_REQUEST } else { StatusCode::OK };
+            (status, message).into_response()
         }
-        Err(error) => failed(&error, (error.http_status(), format!("{error}\n"))),
+        Err(error) => error_response(&error, (error.http_status(), format!("{error}\n"))),
     };
-    observed.response(response)
+    metrics_guard.record_response(response)
 }
 
-async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    let options = options(&parts.uri, header(&parts.headers, &CONTENT_TYPE))?;
-    let packing = otlp_packing(header(&parts.headers, &CONTENT_ENCODING))?;
-    let tenant = tenant(&parts.headers)?;
-    let mut held = ingester.in_flight.begin();
+    let options = parse_options(&parts.uri, header_value(&parts.headers, &CONTENT_TYPE))?;
+    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+    let mut reservation = ingester.in_flight.begin();
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
-    let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
-    ingester.check_held_back(&tenant)?;
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    ingester.check_throttled(&tenant)?;
     // Text is much slower to parse than the same amount of protobuf.
     let cost = body.len().saturating_mul(32);
     let work = move || {
-        let result = body::unpack(packing, body, limit, &mut held).and_then(|body| {
-            let mut allowance = Allowance::new(decoded_limit);
-            held.grow(body.len().saturating_mul(5))?;
-            let decoded = decode(&body, &options, &mut allowance)?;
-            held.grow(allowance.used().saturating_sub(body.len().saturating_mul(5)))?;
+        let result = body::decompress(compression, body, limit, &mut reservation).and_then(|body| {
+            let mut budget = DecodeBudget::new(decoded_limit);
+            reservation.grow(body.len().saturating_mul(5))?;
+            let decoded = decode(&body, &options, &mut budget)?;
+            reservation.grow(budget.used().saturating_sub(body.len().saturating_mul(5)))?;
             Ok((decoded, body.len()))
         });
-        (result, held)
+        (result, reservation)
     };
-    let (result, _held) = ingester.compute(&tenant, cost, work).await;
+    let (result, _reservation) = ingester.run_cpu_work(&tenant, cost, work).await;
     let (decoded, size) = result?;
-    observed.body(size);
-    ingester.write(&tenant, decoded, observed.protocol).await
+    metrics_guard.record_body_size(size);
+    ingester.write(&tenant, decoded, metrics_guard.protocol).await
 }
 
-fn options(uri: &http::Uri, content_type: &str) -> Result<Options, Error> {
+fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextOptions, Error> {
     let openmetrics = content_type.starts_with("application/openmetrics-text");
-    let mut options = Options { now_ms: now_ms(), openmetrics, extra: Vec::new() };
+    let mut options = TextOptions { now_ms: now_ms(), openmetrics, extra_labels: Vec::new() };
     let pairs: Vec<(String, String)> = axum::extract::Query::try_from_uri(uri)
         .map(|axum::extract::Query(pairs)| pairs)
-        .map_err(|error| Error::Invalid(format!("query string: {error}")))?;
+        .map_err(|error| Error::Invalid(format!("invalid query string: {error}")))?;
     for (name, value) in pairs {
         match name.as_str() {
             "timestamp" => {
-                let wrong = |_| Error::Invalid(format!("timestamp {value:?} is not in whole milliseconds"));
-                options.now_ms = value.parse().map_err(wrong)?;
+                let invalid = |_| {
+                    Error::Invalid(format!(
+                        "invalid timestamp {value:?}; expected an integer number of milliseconds"
+                    ))
+                };
+                options.now_ms = value.parse().map_err(invalid)?;
             }
             "extra_label" => match value.split_once('=') {
                 Some((label, value)) if !label.is_empty() => {
-                    options.extra.push((label.to_owned(), value.to_owned()))
+                    options.extra_labels.push((label.to_owned(), value.to_owned()))
                 }
-                _ => return Err(Error::Invalid(format!("extra_label {value:?}: use name=value"))),
+                _ => {
+                    return Err(Error::Invalid(format!("invalid extra_label {value:?}; expected name=value")));
+                }
             },
             _ => {}
         }

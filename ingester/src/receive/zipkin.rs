@@ -8,65 +8,65 @@ use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_runtime::now_ms;
 
-use super::arrived::{self, Routing};
-use super::body::{self, Packing};
-use super::otlp::otlp_packing;
-use super::{Observed, failed, header, tenant};
-use crate::decode::Allowance;
+use super::arrived::{self, RoutingContext};
+use super::body::{self, ContentEncoding};
+use super::otlp::parse_content_encoding;
+use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
+use crate::decode::DecodeBudget;
 use crate::decode::zipkin::{decode_json, decode_protobuf};
 use crate::error::Error;
-use crate::in_flight::Held;
+use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
-use crate::outcome::Outcome;
+use crate::outcome::WriteOutcome;
 
 /// Writes a list of spans. The response body reports rejected spans, but the status is an error only if no
 /// span was written.
-pub(super) async fn spans(ingester: Arc<Ingester>, request: Request) -> Response {
-    let observed = Observed::new(&ingester, "zipkin");
-    let response = match received(&observed, request).await {
-        Ok(Outcome { rejected, .. }) if rejected.is_empty() => StatusCode::ACCEPTED.into_response(),
-        Ok(Outcome { written, rejected }) => {
+pub(super) async fn post_spans(ingester: Arc<Ingester>, request: Request) -> Response {
+    let metrics_guard = RequestMetricsGuard::new(&ingester, "zipkin");
+    let response = match ingest(&metrics_guard, request).await {
+        Ok(WriteOutcome { rejected, .. }) if rejected.is_empty() => StatusCode::ACCEPTED.into_response(),
+        Ok(WriteOutcome { written, rejected }) => {
             let reasons = rejected.reasons.join("; ");
-            let text =
-                format!("{} spans were written, {} refused: {reasons}\n", written.spans, rejected.spans);
+            let message =
+                format!("{} spans were written, {} rejected: {reasons}\n", written.spans, rejected.spans);
             let status = if written.spans > 0 { StatusCode::ACCEPTED } else { StatusCode::BAD_REQUEST };
-            (status, text).into_response()
+            (status, message).into_response()
         }
-        Err(error) => failed(&error, (error.http_status(), format!("{error}\n"))),
+        Err(error) => error_response(&error, (error.http_status(), format!("{error}\n"))),
     };
-    observed.response(response)
+    metrics_guard.record_response(response)
 }
 
-async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, Error> {
-    let ingester = observed.ingester;
+async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
+    let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    let content_type = header(&parts.headers, &CONTENT_TYPE).to_ascii_lowercase();
+    let content_type = header_value(&parts.headers, &CONTENT_TYPE).to_ascii_lowercase();
     if content_type.contains("thrift") {
         return Err(Error::Unsupported(format!(
-            "content type {content_type:?}: send version 2 of Zipkin's format, as JSON or protobuf"
+            "unsupported content type {content_type:?}; use the Zipkin v2 format as JSON or protobuf"
         )));
     }
     // A missing or unknown content type means JSON.
     let is_protobuf = content_type.contains("protobuf");
-    let packing = otlp_packing(header(&parts.headers, &CONTENT_ENCODING))?;
-    let tenant = tenant(&parts.headers)?;
-    let mut held = ingester.in_flight.begin();
+    let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
+    let tenant = tenant_from_headers(&parts.headers)?;
+    let mut reservation = ingester.in_flight.begin();
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
-    let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
-    let cost = body.len().saturating_mul(if packing == Packing::None { 1 } else { 8 });
+    let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+    let cost = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
     let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);
-    let decode = move |held: &mut Held, routing: Routing<'_>| {
-        let body = body::unpack(packing, body.clone(), limit, held)?;
-        let mut allowance = Allowance::new(decoded_limit);
+    let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+        let body = body::decompress(compression, body.clone(), limit, reservation)?;
+        let mut budget = DecodeBudget::new(decoded_limit);
         let decoded = match is_protobuf {
-            true => decode_protobuf(&body, arrival_ns, &mut allowance)?,
-            false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut allowance)?,
+            true => decode_protobuf(&body, arrival_ns, &mut budget)?,
+            false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut budget)?,
         };
         // Reserve memory for both the decoded spans and their encoded batches.
-        held.grow(allowance.used().saturating_mul(2))?;
-        routing.router.take(decoded);
+        reservation.grow(budget.used().saturating_mul(2))?;
+        routing.router.add_decoded(decoded);
         Ok(body.len())
     };
-    arrived::write(observed, &tenant, cost, held, decode).await
+    arrived::write(metrics_guard, &tenant, cost, reservation, decode).await
 }

@@ -5,40 +5,40 @@ use tricord_model::codec::Writer;
 use tricord_model::{LogRow, LogsWriter, ShardId};
 use tricord_runtime::since_epoch;
 
-use super::spread::slice_of;
-use super::{RecordIdentity, Router};
+use super::spread::time_slice;
+use super::{RecordIdentity, ShardRouter};
 use crate::config::TenantLimits;
-use crate::decode::labels::short;
-use crate::decode::logs::{Recorder, Records};
-use crate::decode::{Allowance, Sink};
+use crate::decode::labels::truncate_for_message;
+use crate::decode::logs::{RecordCollector, RecordSink};
+use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
-use crate::limits::misshapen_label;
-use crate::log_rules::Ruled;
-use crate::outcome::Rejected;
+use crate::limits::check_label_lengths;
+use crate::log_rules::RuleSink;
+use crate::outcome::Rejections;
 
 /// A new chunk is started when a record would make the uncompressed size exceed this limit.
-const CHUNK_BYTES: usize = 4 << 20;
+const MAX_CHUNK_BYTES: usize = 4 << 20;
 /// A record cannot be split, so it must fit into one RPC message.
 const MAX_RECORD_BYTES: usize = 8 << 20;
 
 /// The open chunks of a request, at most one per shard.
 #[derive(Debug, Default)]
-pub(super) struct Chunks {
-    open: Vec<Open>,
+pub(super) struct ChunkBuilders {
+    open: Vec<OpenChunk>,
     identity: RecordIdentity,
     /// The previous record's stream labels as length-prefixed strings. Consecutive records usually share a
     /// stream.
-    last: Vec<u8>,
+    last_stream: Vec<u8>,
     /// The shard that the previous stream's labels hash to, or `None` if they exceed a limit.
-    own: Option<ShardId>,
+    home_shard: Option<ShardId>,
     /// The previous record's time slice. `chunk_index` is the position in `open` of the chunk for that stream
     /// and slice.
     slice: i64,
-    place: Option<usize>,
+    chunk_index: Option<usize>,
 }
 
 /// The chunk that is currently being written for a shard.
-struct Open {
+struct OpenChunk {
     shard: ShardId,
     chunk: LogsWriter,
     /// Number of earlier chunks of this request for the same shard.
@@ -47,7 +47,7 @@ struct Open {
     records: u64,
 }
 
-impl std::fmt::Debug for Open {
+impl std::fmt::Debug for OpenChunk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Open")
             .field("shard", &self.shard)
@@ -56,80 +56,81 @@ impl std::fmt::Debug for Open {
     }
 }
 
-impl Chunks {
+impl ChunkBuilders {
     /// Returns the total size of the open chunks in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.open.iter().map(|open| open.chunk.bytes()).sum()
     }
 
-    fn is_last(&self, stream: &[(&str, &str)]) -> bool {
-        let mut rest = &*self.last;
-        let mut is_next = |text: &str| {
-            let Some((len, behind)) = rest.split_first_chunk::<4>() else { return false };
+    fn is_last_stream(&self, stream: &[(&str, &str)]) -> bool {
+        let mut rest = &*self.last_stream;
+        let mut consume = |value: &str| {
+            let Some((len, tail)) = rest.split_first_chunk::<4>() else { return false };
             let len = u32::from_le_bytes(*len) as usize;
-            rest = behind.get(len..).unwrap_or_default();
-            behind.get(..len) == Some(text.as_bytes())
+            rest = tail.get(len..).unwrap_or_default();
+            tail.get(..len) == Some(value.as_bytes())
         };
-        stream.iter().all(|(name, value)| is_next(name) && is_next(value)) && rest.is_empty()
+        stream.iter().all(|(name, value)| consume(name) && consume(value)) && rest.is_empty()
     }
 
-    fn remember(&mut self, stream: &[(&str, &str)]) {
-        self.last.clear();
-        let out = &mut Writer::new(&mut self.last);
-        for text in stream.iter().flat_map(|(name, value)| [name, value]) {
-            out.raw(&(text.len() as u32).to_le_bytes());
-            out.raw(text.as_bytes());
+    fn set_last_stream(&mut self, stream: &[(&str, &str)]) {
+        self.last_stream.clear();
+        let out = &mut Writer::new(&mut self.last_stream);
+        for string in stream.iter().flat_map(|(name, value)| [name, value]) {
+            out.raw(&(string.len() as u32).to_le_bytes());
+            out.raw(string.as_bytes());
         }
     }
 }
 
 /// Returns the rejection reason if a stream's labels exceed a limit.
-fn misshapen_stream(stream: &[(&str, &str)], limits: &TenantLimits) -> Option<String> {
+fn check_stream_limits(stream: &[(&str, &str)], limits: &TenantLimits) -> Option<String> {
     let name = || {
         let name = stream.iter().find(|(name, _)| *name == "service_name");
-        format!("a stream of {:?}", short(name.map_or("", |(_, value)| value)))
+        format!("a stream of {:?}", truncate_for_message(name.map_or("", |(_, value)| value)))
     };
     if stream.len() > limits.max_labels {
-        let (count, allowed) = (stream.len(), limits.max_labels);
+        let (count, limit) = (stream.len(), limits.max_labels);
         return Some(format!(
-            "{} has {count} labels, {allowed} are allowed (max_labels of `tricord tenant limits`)",
+            "{} has {count} labels, which exceeds the limit of {limit}; remove labels or raise \
+             max_labels with `tricord tenant limits`",
             name()
         ));
     }
-    misshapen_label(stream, limits, name)
+    check_label_lengths(stream, limits, name)
 }
 
 /// Runs a decoder that writes to `sink`. Returns the decoder's result and rejections.
-fn record<R>(
-    sink: &mut dyn Records,
+fn run_decoder<R>(
+    sink: &mut dyn RecordSink,
     limit: usize,
-    decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
-) -> Result<(R, Rejected), Error> {
-    let mut allowance = Allowance::new(limit);
+    decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<R, Error>,
+) -> Result<(R, Rejections), Error> {
+    let mut budget = DecodeBudget::new(limit);
     // Full precision: for equal requests without timestamps, only the arrival time shows that they are not
     // retries.
     let now_ns = i64::try_from(since_epoch().as_nanos()).unwrap_or(i64::MAX);
-    let mut recorder = Recorder::new(sink, &mut allowance, now_ns);
+    let mut recorder = RecordCollector::new(sink, &mut budget, now_ns);
     let result = decode(&mut recorder)?;
     Ok((result, recorder.rejected))
 }
 
-impl Router {
+impl ShardRouter {
     /// Runs `decode` with a recorder that applies the log rules and routes each record immediately. `limit`
     /// is the maximum decoded size in bytes.
-    pub(crate) fn records<R>(
+    pub(crate) fn add_records<R>(
         &mut self,
         identity: RecordIdentity,
         limit: usize,
-        decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
+        decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<R, Error>,
     ) -> Result<R, Error> {
         self.chunks.identity = identity;
         let (result, rejected) = match self.log_rules.clone() {
-            None => record(self, limit, decode)?,
+            None => run_decoder(self, limit, decode)?,
             Some((rules, tenant)) => {
-                let mut ruled = Ruled::new(&rules, &tenant, self, limit);
-                let (result, mut rejected) = record(&mut ruled, limit, decode)?;
-                rejected.add(ruled.take_rejected());
+                let mut rule_sink = RuleSink::new(&rules, &tenant, self, limit);
+                let (result, mut rejected) = run_decoder(&mut rule_sink, limit, decode)?;
+                rejected.add(rule_sink.take_rejected());
                 (result, rejected)
             }
         };
@@ -139,52 +140,55 @@ impl Router {
 
     /// Returns the index of the open chunk for a record, creating the chunk if needed. Returns `None` if the
     /// stream's labels exceed a limit.
-    fn place_of_record(&mut self, stream: &[(&str, &str)], time_ns: i64) -> Option<usize> {
-        let slice = if self.spreading.is_some() { slice_of(time_ns) } else { 0 };
-        if !self.chunks.is_last(stream) {
-            self.chunks.remember(stream);
-            let misshapen = misshapen_stream(stream, &self.limits);
-            self.chunks.own = match misshapen {
+    fn find_chunk(&mut self, stream: &[(&str, &str)], time_ns: i64) -> Option<usize> {
+        let slice = if self.spreader.is_some() { time_slice(time_ns) } else { 0 };
+        if !self.chunks.is_last_stream(stream) {
+            self.chunks.set_last_stream(stream);
+            let violation = check_stream_limits(stream, &self.limits);
+            self.chunks.home_shard = match violation {
                 Some(reason) => {
-                    self.routed.misshapen.reason(reason);
+                    self.routed.over_limit.add_reason(reason);
                     None
                 }
                 None => Some(self.sharder.series(stream)),
             };
-            if let Some(spreading) = &mut self.spreading {
-                spreading.set_stream(&self.chunks.last);
+            if let Some(spreader) = &mut self.spreader {
+                spreader.set_stream(&self.chunks.last_stream);
             }
         } else if slice == self.chunks.slice {
-            return self.chunks.place;
+            return self.chunks.chunk_index;
         }
         self.chunks.slice = slice;
-        self.chunks.place = self.chunks.own.map(|own| {
-            let shard = self.spreading.as_ref().map_or(own, |spreading| spreading.shard(own, slice));
+        self.chunks.chunk_index = self.chunks.home_shard.map(|home_shard| {
+            let shard = self
+                .spreader
+                .as_ref()
+                .map_or(home_shard, |spreader| spreader.shard_for_slice(home_shard, slice));
             let open = &mut self.chunks.open;
-            open.iter().position(|known| known.shard == shard).unwrap_or_else(|| {
-                open.push(Open { shard, chunk: LogsWriter::new(), index: 0, records: 0 });
+            open.iter().position(|candidate| candidate.shard == shard).unwrap_or_else(|| {
+                open.push(OpenChunk { shard, chunk: LogsWriter::new(), index: 0, records: 0 });
                 open.len() - 1
             })
         });
-        self.chunks.place
+        self.chunks.chunk_index
     }
 
     /// Compresses a chunk and adds it to its shard's batch.
-    fn close_chunk(&mut self, Open { shard, mut chunk, index, records }: Open) {
+    fn close_chunk(&mut self, OpenChunk { shard, mut chunk, index, records }: OpenChunk) {
         if records > 0 {
             if let Some(salt) = self.chunks.identity.salt(index) {
                 chunk.salt_hashes(salt);
             }
             let chunk = chunk.finish();
-            self.part(shard, chunk.len()).logs(&chunk);
-            self.parts[self.last].records += records;
+            self.writer_for(shard, chunk.len()).push_log_chunk(&chunk);
+            self.builders[self.last_builder].records += records;
         }
     }
 
     /// Closes all open chunks.
     pub(super) fn close_chunks(&mut self) {
-        if let Some(spreading) = &mut self.spreading {
-            spreading.finish_stream();
+        if let Some(spreader) = &mut self.spreader {
+            spreader.finish_stream();
         }
         for open in std::mem::take(&mut self.chunks.open) {
             self.close_chunk(open);
@@ -192,37 +196,39 @@ impl Router {
     }
 }
 
-impl Records for Router {
+impl RecordSink for ShardRouter {
     fn buffered_bytes(&self) -> usize {
         self.bytes()
     }
 
-    fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        let Some(place) = self.place_of_record(stream, row.time_ns) else {
-            self.routed.misshapen.records += 1;
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        let Some(chunk_index) = self.find_chunk(stream, row.time_ns) else {
+            self.routed.over_limit.records += 1;
             return false;
         };
         let metadata: usize = row.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = row.line.len() + metadata;
         if bytes > MAX_RECORD_BYTES {
-            let rejected = &mut self.routed.misshapen;
+            let rejected = &mut self.routed.over_limit;
             rejected.records += 1;
-            rejected.reason(format!("a record has {bytes} bytes, {MAX_RECORD_BYTES} are allowed"));
+            rejected.add_reason(format!(
+                "log record has {bytes} bytes, which exceeds the limit of {MAX_RECORD_BYTES}"
+            ));
             return false;
         }
         self.routed.items += 1;
         self.routed.records += 1;
-        let open = &mut self.chunks.open[place];
-        if let Some(spreading) = &mut self.spreading {
-            spreading.add(bytes, self.chunks.own != Some(open.shard));
+        let open = &mut self.chunks.open[chunk_index];
+        if let Some(spreader) = &mut self.spreader {
+            spreader.count_record(bytes, self.chunks.home_shard != Some(open.shard));
         }
-        if open.records > 0 && open.chunk.bytes() + bytes > CHUNK_BYTES {
+        if open.records > 0 && open.chunk.bytes() + bytes > MAX_CHUNK_BYTES {
             let next =
-                Open { shard: open.shard, chunk: LogsWriter::new(), index: open.index + 1, records: 0 };
+                OpenChunk { shard: open.shard, chunk: LogsWriter::new(), index: open.index + 1, records: 0 };
             let full = std::mem::replace(open, next);
             self.close_chunk(full);
         }
-        let open = &mut self.chunks.open[place];
+        let open = &mut self.chunks.open[chunk_index];
         match self.chunks.identity {
             RecordIdentity::Content => open.chunk.push_distinct(stream, row),
             RecordIdentity::Request(_) => open.chunk.push(stream, row),
@@ -235,15 +241,15 @@ impl Records for Router {
 #[cfg(test)]
 mod tests {
     use tricord_model::{BatchView, LogsChunk, Tenant};
-    use tricord_routing::Sharder;
+    use tricord_routing::ShardResolver;
 
-    use super::super::Routed;
+    use super::super::RoutedRequest;
     use super::*;
 
     const SHARDS: u32 = 8;
 
-    fn route(limits: TenantLimits, work: impl FnOnce(&mut Router)) -> Routed {
-        let mut router = Router::new(Tenant::default(), SHARDS, limits, 1 << 20);
+    fn route(limits: TenantLimits, work: impl FnOnce(&mut ShardRouter)) -> RoutedRequest {
+        let mut router = ShardRouter::new(Tenant::default(), SHARDS, limits, 1 << 20);
         work(&mut router);
         router.finish()
     }
@@ -253,37 +259,39 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_lies_whole_on_the_shard_of_its_labels() {
-        let pods: Vec<String> = (0..100).map(|at| format!("pod-{at}")).collect();
+    fn routes_each_stream_to_one_shard() {
+        let pods: Vec<String> = (0..100).map(|index| format!("pod-{index}")).collect();
         let routed = route(TenantLimits::default(), |router| {
             for time in 0..3 {
                 for pod in &pods {
-                    router.record(&[("app", "a"), ("pod", pod)], &row("x", time));
+                    router.push_record(&[("app", "a"), ("pod", pod)], &row("x", time));
                 }
             }
         });
         assert_eq!((routed.items, routed.rounds.len()), (300, 1));
-        let mut sharder = Sharder::new(Tenant::default(), SHARDS);
-        for piece in &routed.rounds[0] {
-            let here = pods.iter().filter(|pod| sharder.series(&[("app", "a"), ("pod", pod)]) == piece.shard);
-            assert_eq!(piece.records, 3 * here.count() as u64);
-            assert_eq!(BatchView::read(&piece.batch).unwrap().logs.len(), 1);
+        let mut sharder = ShardResolver::new(Tenant::default(), SHARDS);
+        for shard_batch in &routed.rounds[0] {
+            let shard_pods =
+                pods.iter().filter(|pod| sharder.series(&[("app", "a"), ("pod", pod)]) == shard_batch.shard);
+            assert_eq!(shard_batch.records, 3 * shard_pods.count() as u64);
+            assert_eq!(BatchView::read(&shard_batch.batch).unwrap().logs.len(), 1);
         }
         assert!(routed.rounds[0].len() > 4);
     }
 
     #[test]
-    fn much_text_goes_in_several_chunks() {
-        let long = "y".repeat(CHUNK_BYTES / 3);
+    fn splits_large_stream_into_chunks() {
+        let long = "y".repeat(MAX_CHUNK_BYTES / 3);
         let routed = route(TenantLimits::default(), |router| {
             for time in 0..10 {
-                router.record(&[("a", "b")], &row(&long, time));
+                router.push_record(&[("a", "b")], &row(&long, time));
             }
-            router.record(&[("a", "b")], &row(&"z".repeat(MAX_RECORD_BYTES), 11));
+            router.push_record(&[("a", "b")], &row(&"z".repeat(MAX_RECORD_BYTES), 11));
         });
-        let chunks = |piece: &super::super::Piece| BatchView::read(&piece.batch).unwrap().logs.len();
+        let chunks =
+            |shard_batch: &super::super::ShardBatch| BatchView::read(&shard_batch.batch).unwrap().logs.len();
         assert_eq!(routed.rounds.iter().flatten().map(chunks).sum::<usize>(), 5);
-        assert_eq!((routed.items, routed.misshapen.records), (10, 1));
+        assert_eq!((routed.items, routed.over_limit.records), (10, 1));
     }
 
     /// Routes `count` equal records and returns the row count and stream hash of each chunk.
@@ -291,12 +299,12 @@ mod tests {
         let routed = route(TenantLimits::default(), |router| {
             router.chunks.identity = identity;
             for _ in 0..count {
-                router.record(&[("a", "b")], &row(line, 1));
+                router.push_record(&[("a", "b")], &row(line, 1));
             }
         });
         let mut chunks = Vec::new();
-        for piece in routed.rounds.iter().flatten() {
-            for chunk in BatchView::read(&piece.batch).unwrap().logs {
+        for shard_batch in routed.rounds.iter().flatten() {
+            for chunk in BatchView::read(&shard_batch.batch).unwrap().logs {
                 let chunk = LogsChunk::read(chunk.to_vec().into()).unwrap();
                 chunks.extend(chunk.streams().iter().map(|stream| (stream.rows, stream.hash)));
             }
@@ -320,32 +328,38 @@ mod tests {
 
     #[test]
     fn equal_chunks_of_one_request_have_different_hashes() {
-        let chunks = route_equal(RecordIdentity::from_body(b"one"), &"y".repeat(CHUNK_BYTES / 3), 4);
+        let chunks = route_equal(RecordIdentity::from_body(b"one"), &"y".repeat(MAX_CHUNK_BYTES / 3), 4);
         assert!(matches!(chunks[..], [(2, first), (2, second)] if first != second), "{chunks:?}");
     }
 
     #[test]
-    fn streams_beyond_a_limit_are_refused_whole() {
+    fn rejects_streams_that_exceed_label_limits() {
         let limits = TenantLimits { max_labels: 2, ..TenantLimits::default() };
         let value = "v".repeat(limits.max_label_value_bytes.as_usize() + 1);
         let routed = route(limits, |router| {
-            let three = [("a", "1"), ("b", "2"), ("service_name", "shop")];
-            router.record(&three, &row("x", 1));
-            router.record(&three, &row("x", 2));
-            router.record(&three[1..], &row("x", 3));
-            router.record(&[("a", &value)], &row("x", 4));
+            let three_labels = [("a", "1"), ("b", "2"), ("service_name", "shop")];
+            router.push_record(&three_labels, &row("x", 1));
+            router.push_record(&three_labels, &row("x", 2));
+            router.push_record(&three_labels[1..], &row("x", 3));
+            router.push_record(&[("a", &value)], &row("x", 4));
         });
-        assert_eq!((routed.items, routed.misshapen.records, routed.misshapen.reasons.len()), (1, 3, 2));
-        assert!(routed.misshapen.reasons[0].contains("a stream of \"shop\" has 3 labels, 2 are allowed"));
+        assert_eq!((routed.items, routed.over_limit.records, routed.over_limit.reasons.len()), (1, 3, 2));
+        assert!(
+            routed.over_limit.reasons[0]
+                .contains("a stream of \"shop\" has 3 labels, which exceeds the limit of 2;")
+        );
     }
 
     #[test]
-    fn labels_that_only_look_alike_are_two_streams() {
+    fn distinguishes_streams_with_similar_labels() {
         let routed = route(TenantLimits::default(), |router| {
             for stream in [[("a", "bc")], [("ab", "c")], [("a", "b")]] {
-                router.record(&stream, &row("x", 1));
-                assert!(router.chunks.is_last(&stream));
-                assert!(!router.chunks.is_last(&[]) && !router.chunks.is_last(&[stream[0], ("z", "z")]));
+                router.push_record(&stream, &row("x", 1));
+                assert!(router.chunks.is_last_stream(&stream));
+                assert!(
+                    !router.chunks.is_last_stream(&[])
+                        && !router.chunks.is_last_stream(&[stream[0], ("z", "z")])
+                );
             }
         });
         assert_eq!(routed.items, 3);

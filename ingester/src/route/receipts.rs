@@ -5,25 +5,25 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Receipt, ReceiptsWriter, ShardId, SpanRecord};
+use tricord_model::{ReceiptWriter, ShardId, SpanLinkReceipt, SpanRecord};
 
-use super::{PIECE_BYTES, Router};
+use super::{ShardRouter, TARGET_BATCH_BYTES};
 
-impl Router {
+impl ShardRouter {
     /// Adds a receipt for each cross-trace link of a consumer span to the batch for the linked trace's shard.
-    pub(super) fn receipts(&mut self, spans: &[SpanRecord]) {
-        let mut by_shard: BTreeMap<ShardId, ReceiptsWriter> = BTreeMap::new();
-        for receipt in spans.iter().flat_map(Receipt::of) {
-            let shard = self.sharder.trace(&receipt.sender_trace);
+    pub(super) fn add_receipts(&mut self, spans: &[SpanRecord]) {
+        let mut by_shard: BTreeMap<ShardId, ReceiptWriter> = BTreeMap::new();
+        for receipt in spans.iter().flat_map(SpanLinkReceipt::from_span) {
+            let shard = self.sharder.trace(&receipt.producer_trace_id);
             let receipts = by_shard.entry(shard).or_default();
             receipts.push(&receipt);
-            if receipts.bytes().len() >= PIECE_BYTES {
+            if receipts.bytes().len() >= TARGET_BATCH_BYTES {
                 let full = std::mem::take(receipts);
-                self.part(shard, full.bytes().len()).receipts(&full);
+                self.writer_for(shard, full.bytes().len()).push_receipts(&full);
             }
         }
         for (shard, receipts) in by_shard.iter().filter(|(_, receipts)| !receipts.bytes().is_empty()) {
-            self.part(*shard, receipts.bytes().len()).receipts(receipts);
+            self.writer_for(*shard, receipts.bytes().len()).push_receipts(receipts);
         }
     }
 }
@@ -35,17 +35,17 @@ mod tests {
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{Span, span::Link};
     use prost::Message;
-    use tricord_model::{Batch, BatchView, Receipts, Tenant, TraceId};
+    use tricord_model::{Batch, BatchView, ReceiptReader, Tenant, TraceId};
     use tricord_routing::trace_shard;
 
     use super::*;
     use crate::config::TenantLimits;
-    use crate::decode::Decoded;
+    use crate::decode::DecodedRequest;
 
     /// Returns a span of trace 1 with links to the traces in `links`.
     fn span(kind: i32, links: &[u8]) -> SpanRecord {
         let link = |trace: &u8| Link { trace_id: vec![*trace; 16], span_id: vec![9; 8], ..Link::default() };
-        let sent = Span {
+        let proto_span = Span {
             trace_state: "ot=th:c".into(),
             kind,
             links: links.iter().map(link).collect(),
@@ -66,35 +66,38 @@ mod tests {
             resource_schema_url: String::new(),
             scope: Bytes::new(),
             scope_schema_url: String::new(),
-            span: sent.encode_to_vec().into(),
+            span: proto_span.encode_to_vec().into(),
         }
     }
 
     #[test]
-    fn who_sent_a_message_in_another_trace_is_told() {
+    fn routes_receipts_to_shards_of_linked_traces() {
         let (consumer, server) = (5, 2);
         let spans = vec![span(consumer, &[1, 40, 2, 40, 0]), span(server, &[2])];
-        let mut router = Router::new(Tenant::default(), 64, TenantLimits::default(), 1 << 20);
-        router.take(Decoded {
+        let mut router = ShardRouter::new(Tenant::default(), 64, TenantLimits::default(), 1 << 20);
+        router.add_decoded(DecodedRequest {
             batch: Batch { spans: spans.clone(), ..Batch::default() },
-            ..Decoded::default()
+            ..DecodedRequest::default()
         });
         let routed = router.finish();
-        assert_eq!(routed.items, 2, "receipts are nothing that was sent");
-        let (mut told, mut found) = (Vec::new(), Vec::new());
-        for piece in &routed.rounds[0] {
-            let view = BatchView::read(&piece.batch).unwrap();
-            found.extend(view.decode_spans().unwrap());
-            for receipt in view.receipts.into_iter().flat_map(Receipts::new) {
+        assert_eq!(routed.items, 2, "receipts must not count as items");
+        let (mut sender_traces, mut routed_spans) = (Vec::new(), Vec::new());
+        for shard_batch in &routed.rounds[0] {
+            let view = BatchView::read(&shard_batch.batch).unwrap();
+            routed_spans.extend(view.decode_spans().unwrap());
+            for receipt in view.receipts.into_iter().flat_map(ReceiptReader::new) {
                 let receipt = receipt.unwrap();
-                assert_eq!(piece.shard, trace_shard(&Tenant::default(), &receipt.sender_trace, 64));
+                assert_eq!(
+                    shard_batch.shard,
+                    trace_shard(&Tenant::default(), &receipt.producer_trace_id, 64)
+                );
                 assert_eq!((&*receipt.service, receipt.weight, receipt.failed), ("mail", 4, false));
                 assert_eq!((receipt.trace_id, receipt.span_id), (TraceId([1; 16]), [3; 8]));
-                assert_eq!((receipt.start_ns, receipt.end_ns, receipt.sender), (5, 7, [9; 8]));
-                told.push(receipt.sender_trace.0[0]);
+                assert_eq!((receipt.start_ns, receipt.end_ns, receipt.producer_span_id), (5, 7, [9; 8]));
+                sender_traces.push(receipt.producer_trace_id.0[0]);
             }
         }
-        told.sort_unstable();
-        assert_eq!((told, found), (vec![2, 40], spans));
+        sender_traces.sort_unstable();
+        assert_eq!((sender_traces, routed_spans), (vec![2, 40], spans));
     }
 }

@@ -11,19 +11,22 @@ const MIN_SCALE: i32 = -4;
 /// Used if the data point has no zero threshold.
 const DEFAULT_ZERO_THRESHOLD: f64 = 1e-128;
 /// Runs of up to this many empty buckets are stored as zeros, which is cheaper than starting a new span.
-const MAX_GAP: i64 = 2;
+const MAX_SPAN_GAP: i64 = 2;
 
 /// Converts an exponential histogram to a native histogram.
 ///
 /// # Errors
 /// Returns a rejection reason if the scale or a bucket index is out of range, or the histogram is invalid.
-pub(super) fn native(point: &ExponentialHistogramDataPoint) -> Result<FloatHistogram, String> {
+pub(super) fn from_exponential(point: &ExponentialHistogramDataPoint) -> Result<FloatHistogram, String> {
     if point.scale < MIN_SCALE {
-        return Err(format!("exponential histogram with scale {}: use {MIN_SCALE} or finer", point.scale));
+        return Err(format!(
+            "exponential histogram has scale {}, but the minimum is {MIN_SCALE}",
+            point.scale
+        ));
     }
-    let coarser = (point.scale - MAX_SCALE).max(0) as u32;
-    let (positive_spans, positive_buckets) = buckets(point.positive.as_ref(), coarser)?;
-    let (negative_spans, negative_buckets) = buckets(point.negative.as_ref(), coarser)?;
+    let scale_reduction = (point.scale - MAX_SCALE).max(0) as u32;
+    let (positive_spans, positive_buckets) = convert_buckets(point.positive.as_ref(), scale_reduction)?;
+    let (negative_spans, negative_buckets) = convert_buckets(point.negative.as_ref(), scale_reduction)?;
     let histogram = FloatHistogram {
         schema: point.scale.min(MAX_SCALE),
         zero_threshold: if point.zero_threshold > 0.0 {
@@ -49,8 +52,8 @@ pub(super) fn native(point: &ExponentialHistogramDataPoint) -> Result<FloatHisto
 ///
 /// # Errors
 /// Returns a rejection reason if the histogram is invalid, for example if its bounds are not increasing.
-pub(super) fn custom(point: &HistogramDataPoint) -> Result<FloatHistogram, String> {
-    let (positive_spans, positive_buckets) = layout((0..).zip(&point.bucket_counts))?;
+pub(super) fn from_explicit(point: &HistogramDataPoint) -> Result<FloatHistogram, String> {
+    let (positive_spans, positive_buckets) = build_spans((0..).zip(&point.bucket_counts))?;
     // The `+Inf` bound of the last bucket is implicit, even if the client sends it.
     let bounds = point.explicit_bounds.iter().filter(|bound| **bound != f64::INFINITY);
     let histogram = FloatHistogram {
@@ -68,31 +71,36 @@ pub(super) fn custom(point: &HistogramDataPoint) -> Result<FloatHistogram, Strin
 
 /// Converts OTLP buckets to spans and counts. Each step of `scale_reduction` merges pairs of adjacent
 /// buckets.
-fn buckets(buckets: Option<&Buckets>, coarser: u32) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
+fn convert_buckets(
+    buckets: Option<&Buckets>,
+    scale_reduction: u32,
+) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
     let Some(buckets) = buckets else { return Ok(Default::default()) };
     // OTLP indexes buckets by their lower bound, and native histograms by their upper bound.
-    let index = |at: i64| ((i64::from(buckets.offset) + at) >> coarser.min(63)) + 1;
-    layout((0..).map(index).zip(&buckets.bucket_counts))
+    let index = |position: i64| ((i64::from(buckets.offset) + position) >> scale_reduction.min(63)) + 1;
+    build_spans((0..).map(index).zip(&buckets.bucket_counts))
 }
 
 /// Builds spans and counts from (index, count) pairs that are sorted by index. Counts with the same index are
 /// summed.
-fn layout<'a>(buckets: impl Iterator<Item = (i64, &'a u64)>) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
-    let (mut spans, mut populations): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
+fn build_spans<'a>(
+    buckets: impl Iterator<Item = (i64, &'a u64)>,
+) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
+    let (mut spans, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
     // The index after the last bucket written.
     let mut end: i64 = 0;
     for (index, count) in buckets.filter(|(_, count)| **count > 0) {
         let gap = index - end;
         match spans.last_mut() {
             Some(_) if gap == -1 => {
-                if let Some(last) = populations.last_mut() {
+                if let Some(last) = counts.last_mut() {
                     *last += *count as f64;
                 }
                 continue;
             }
-            Some(span) if gap <= MAX_GAP => {
+            Some(span) if gap <= MAX_SPAN_GAP => {
                 span.length += gap as u32 + 1;
-                populations.resize(populations.len() + gap as usize, 0.0);
+                counts.resize(counts.len() + gap as usize, 0.0);
             }
             _ => {
                 let offset =
@@ -100,10 +108,10 @@ fn layout<'a>(buckets: impl Iterator<Item = (i64, &'a u64)>) -> Result<(Vec<Buck
                 spans.push(BucketSpan { offset, length: 1 });
             }
         }
-        populations.push(*count as f64);
+        counts.push(*count as f64);
         end = index + 1;
     }
-    Ok((spans, populations))
+    Ok((spans, counts))
 }
 
 #[cfg(test)]
@@ -111,15 +119,21 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(offset: i32, counts: &[u64], coarser: u32, spans: &[(i32, u32)], populations: &[f64]) {
-        let given = Buckets { offset, bucket_counts: counts.to_vec() };
-        let (read, counted) = buckets(Some(&given), coarser).unwrap();
-        assert_eq!(read.iter().map(|span| (span.offset, span.length)).collect::<Vec<_>>(), spans);
-        assert_eq!(counted, populations);
+    fn check(
+        offset: i32,
+        counts: &[u64],
+        scale_reduction: u32,
+        spans: &[(i32, u32)],
+        expected_counts: &[f64],
+    ) {
+        let input = Buckets { offset, bucket_counts: counts.to_vec() };
+        let (actual_spans, actual_counts) = convert_buckets(Some(&input), scale_reduction).unwrap();
+        assert_eq!(actual_spans.iter().map(|span| (span.offset, span.length)).collect::<Vec<_>>(), spans);
+        assert_eq!(actual_counts, expected_counts);
     }
 
     #[test]
-    fn buckets_become_spans() {
+    fn converts_buckets_to_spans() {
         check(0, &[1, 2], 0, &[(1, 2)], &[1.0, 2.0]);
         check(-3, &[1, 0, 0, 1], 0, &[(-2, 4)], &[1.0, 0.0, 0.0, 1.0]);
         check(4, &[0, 1, 0, 0, 0, 1, 0], 0, &[(6, 1), (3, 1)], &[1.0, 1.0]);
@@ -130,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn scales_are_bounded() {
+    fn reduces_or_rejects_unsupported_scales() {
         let point = |scale| ExponentialHistogramDataPoint {
             scale,
             count: 4,
@@ -138,15 +152,18 @@ mod tests {
             positive: Some(Buckets { offset: 8, bucket_counts: vec![1, 1, 1, 1] }),
             ..ExponentialHistogramDataPoint::default()
         };
-        let fine = native(&point(10)).unwrap();
-        assert_eq!((fine.schema, fine.positive_buckets, fine.zero_threshold), (8, vec![4.0], 1e-128));
-        assert_eq!(fine.positive_spans, [BucketSpan { offset: 3, length: 1 }]);
-        assert!(native(&point(-5)).is_err_and(|reason| reason.contains("scale -5")));
-        assert!(native(&point(i32::MAX)).is_ok());
-        let far = ExponentialHistogramDataPoint {
+        let downscaled = from_exponential(&point(10)).unwrap();
+        assert_eq!(
+            (downscaled.schema, downscaled.positive_buckets, downscaled.zero_threshold),
+            (8, vec![4.0], 1e-128)
+        );
+        assert_eq!(downscaled.positive_spans, [BucketSpan { offset: 3, length: 1 }]);
+        assert!(from_exponential(&point(-5)).is_err_and(|reason| reason.contains("scale -5")));
+        assert!(from_exponential(&point(i32::MAX)).is_ok());
+        let overflowing = ExponentialHistogramDataPoint {
             positive: Some(Buckets { offset: i32::MAX, bucket_counts: vec![1, 1] }),
             ..point(0)
         };
-        assert!(native(&far).is_err());
+        assert!(from_exponential(&overflowing).is_err());
     }
 }

@@ -11,7 +11,7 @@
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::labels::text;
+use super::labels::attribute_to_string;
 
 const POD_KEYS: &[&str] = &["k8s.pod.name", "k8s.pod.uid"];
 
@@ -44,7 +44,7 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
     let first_value = |keys: &[&str]| {
         keys.iter().find_map(|key| {
             let attribute = attributes.iter().find(|attribute| attribute.key == *key)?;
-            Some(text(attribute.value.as_ref())).filter(|value| !value.is_empty())
+            Some(attribute_to_string(attribute.value.as_ref())).filter(|value| !value.is_empty())
         })
     };
     let mut path = String::new();
@@ -61,7 +61,7 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
         .collect();
     objects.sort_by(|(a, _), (b, _)| a.key.cmp(&b.key));
     for (attribute, kind) in objects {
-        let value = text(attribute.value.as_ref());
+        let value = attribute_to_string(attribute.value.as_ref());
         if !value.is_empty() {
             push_segment(&mut path, Some(kind), &value);
         }

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::Strategy;
+use super::TranslationStrategy;
 
 /// The metric type, as far as it determines the suffix of the metric name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MetricShape {
+pub enum SuffixKind {
     /// A monotonic sum, which gets the suffix `_total`.
     MonotonicSum,
     /// A gauge, which gets the suffix `_ratio` if its unit is `1`.
@@ -58,27 +58,31 @@ const PER_UNITS: &[(&str, &str)] = &[
 
 /// Returns the Prometheus name for an OTLP metric, or an empty string if the name cannot be translated.
 #[must_use]
-pub fn metric_name(name: &str, unit: &str, shape: MetricShape, strategy: Strategy) -> String {
+pub fn metric_name(name: &str, unit: &str, suffix_kind: SuffixKind, strategy: TranslationStrategy) -> String {
     // Only the suffixes would remain of a non-Latin name, so all such counters would be stored as `total`.
-    if strategy.escapes() && !name.contains(is_name_char) && !name.is_ascii() {
+    if strategy.escapes_names() && !name.contains(is_name_char) && !name.is_ascii() {
         return String::new();
     }
-    let made = match (strategy.escapes(), strategy.adds_suffixes()) {
-        (true, true) => escaped_with_suffixes(name, unit, shape),
-        (true, false) => digit_guard(tokens(name, |c| is_name_char(c) || c == '_').join("_")),
-        (false, true) => plain_with_suffixes(name, unit, shape),
+    let translated = match (strategy.escapes_names(), strategy.adds_suffixes()) {
+        (true, true) => escaped_with_suffixes(name, unit, suffix_kind),
+        (true, false) => prefix_leading_digit(split_tokens(name, |c| is_name_char(c) || c == '_').join("_")),
+        (false, true) => unescaped_with_suffixes(name, unit, suffix_kind),
         (false, false) => name.to_owned(),
     };
     // Reject a name that escaping reduced to underscores, because many different names would collide.
-    if strategy.escapes() && made != name && is_blank(&made) { String::new() } else { made }
+    if strategy.escapes_names() && translated != name && is_blank(&translated) {
+        String::new()
+    } else {
+        translated
+    }
 }
 
 /// Returns the label name for an OTLP attribute key, or an empty string if the key cannot be translated.
 #[must_use]
-pub fn label_name(name: &str, strategy: Strategy) -> Cow<'_, str> {
-    let is_fine = name.starts_with(|c: char| c.is_ascii_alphabetic())
+pub fn label_name(name: &str, strategy: TranslationStrategy) -> Cow<'_, str> {
+    let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if !strategy.escapes() || is_fine {
+    if !strategy.escapes_names() || is_valid {
         return Cow::Borrowed(if is_blank(name) { "" } else { name });
     }
     let escaped: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
@@ -97,9 +101,9 @@ pub fn label_name(name: &str, strategy: Strategy) -> Cow<'_, str> {
 #[must_use]
 pub fn unit_name(unit: &str) -> String {
     let (main, per) = unit_words(unit);
-    let (main, per) = (clean_unit(&main), clean_unit(&per));
-    let both = if main.is_empty() || per.is_empty() { main + &per } else { format!("{main}_{per}") };
-    let name = both.strip_prefix('_').unwrap_or(&both);
+    let (main, per) = (sanitize_unit(&main), sanitize_unit(&per));
+    let joined = if main.is_empty() || per.is_empty() { main + &per } else { format!("{main}_{per}") };
+    let name = joined.strip_prefix('_').unwrap_or(&joined);
     name.strip_suffix('_').unwrap_or(name).to_owned()
 }
 
@@ -111,18 +115,18 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == ':'
 }
 
-fn tokens(name: &str, keep: impl Fn(char) -> bool) -> Vec<&str> {
+fn split_tokens(name: &str, keep: impl Fn(char) -> bool) -> Vec<&str> {
     name.split(|c| !keep(c)).filter(|token| !token.is_empty()).collect()
 }
 
-fn digit_guard(name: String) -> String {
+fn prefix_leading_digit(name: String) -> String {
     if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
-fn escaped_with_suffixes(name: &str, unit: &str, shape: MetricShape) -> String {
+fn escaped_with_suffixes(name: &str, unit: &str, suffix_kind: SuffixKind) -> String {
     let (main, per) = unit_words(unit);
-    let (main, per) = (clean_unit(&main), clean_unit(&per));
-    let mut tokens = tokens(name, is_name_char);
+    let (main, per) = (sanitize_unit(&main), sanitize_unit(&per));
+    let mut tokens = split_tokens(name, is_name_char);
     let per = if per == "per_" { "" } else { per.strip_suffix('_').unwrap_or(&per) };
     if !main.is_empty() && !tokens.contains(&&*main) {
         tokens.push(if per.is_empty() { &main } else { main.strip_suffix('_').unwrap_or(&main) });
@@ -131,21 +135,21 @@ fn escaped_with_suffixes(name: &str, unit: &str, shape: MetricShape) -> String {
     if !per.is_empty() {
         tokens.push(per);
     }
-    if let Some(last) = last_word(unit, shape) {
+    if let Some(type_word) = type_suffix(unit, suffix_kind) {
         // If the name already contains the suffix, move it to the end.
-        tokens.retain(|token| *token != last);
-        tokens.push(last);
+        tokens.retain(|token| *token != type_word);
+        tokens.push(type_word);
     }
-    digit_guard(tokens.join("_"))
+    prefix_leading_digit(tokens.join("_"))
 }
 
-fn plain_with_suffixes(name: &str, unit: &str, shape: MetricShape) -> String {
+fn unescaped_with_suffixes(name: &str, unit: &str, suffix_kind: SuffixKind) -> String {
     let (main, per) = unit_words(unit);
-    let last = last_word(unit, shape).unwrap_or("");
-    let name = without_suffix(without_suffix(name, last), &per);
+    let type_word = type_suffix(unit, suffix_kind).unwrap_or("");
+    let name = without_suffix(without_suffix(name, type_word), &per);
     let mut out = name.to_owned();
     let main = if name.ends_with(&main) { "" } else { main.as_str() };
-    for suffix in [main, &per, last].into_iter().filter(|suffix| !suffix.is_empty()) {
+    for suffix in [main, &per, type_word].into_iter().filter(|suffix| !suffix.is_empty()) {
         out.push('_');
         out.push_str(suffix);
     }
@@ -159,10 +163,10 @@ fn without_suffix<'a>(name: &'a str, suffix: &str) -> &'a str {
     if shorter.as_str().is_empty() { name } else { shorter.as_str() }
 }
 
-fn last_word(unit: &str, shape: MetricShape) -> Option<&'static str> {
-    match shape {
-        MetricShape::MonotonicSum => Some("total"),
-        MetricShape::Gauge if unit == "1" => Some("ratio"),
+fn type_suffix(unit: &str, suffix_kind: SuffixKind) -> Option<&'static str> {
+    match suffix_kind {
+        SuffixKind::MonotonicSum => Some("total"),
+        SuffixKind::Gauge if unit == "1" => Some("ratio"),
         _ => None,
     }
 }
@@ -175,7 +179,7 @@ fn unit_words(unit: &str) -> (String, String) {
         if code.is_empty() || code.contains(['{', '}']) {
             return String::new();
         }
-        table.iter().find(|(known, _)| *known == code).map_or(code, |(_, word)| word).to_owned()
+        table.iter().find(|(unit_code, _)| *unit_code == code).map_or(code, |(_, word)| word).to_owned()
     };
     let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
     let per = word(per, PER_UNITS);
@@ -183,8 +187,8 @@ fn unit_words(unit: &str) -> (String, String) {
 }
 
 /// Replaces each run of invalid characters in a unit with one underscore. A leading run is removed.
-fn clean_unit(unit: &str) -> String {
-    let mut clean = tokens(unit, is_name_char).join("_");
+fn sanitize_unit(unit: &str) -> String {
+    let mut clean = split_tokens(unit, is_name_char).join("_");
     if !clean.is_empty() && !unit.ends_with(is_name_char) {
         clean.push('_');
     }
@@ -194,16 +198,22 @@ fn clean_unit(unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use MetricShape::{Gauge, MonotonicSum, Other};
+    use SuffixKind::{Gauge, MonotonicSum, Other};
 
     #[track_caller]
-    fn check(name: &str, unit: &str, shape: MetricShape, strategy: Strategy, expected: &str) {
-        assert_eq!(metric_name(name, unit, shape, strategy), expected, "{name} in {unit:?}, {strategy:?}");
+    fn check(name: &str, unit: &str, suffix_kind: SuffixKind, strategy: TranslationStrategy, expected: &str) {
+        assert_eq!(
+            metric_name(name, unit, suffix_kind, strategy),
+            expected,
+            "{name} in {unit:?}, {strategy:?}"
+        );
     }
 
     #[test]
-    fn names_with_escaping_and_suffixes() {
-        let check = |name, unit, shape, expected| check(name, unit, shape, Strategy::default(), expected);
+    fn default_strategy_escapes_and_adds_suffixes() {
+        let check = |name, unit, suffix_kind, expected| {
+            check(name, unit, suffix_kind, TranslationStrategy::default(), expected)
+        };
         check("http.server.request.duration", "s", Other, "http_server_request_duration_seconds");
         check("http.server.requests", "{request}", MonotonicSum, "http_server_requests_total");
         check("system.io.total", "By", MonotonicSum, "system_io_bytes_total");
@@ -233,8 +243,8 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_other_strategies() {
-        use Strategy::{
+    fn translates_names_with_other_strategies() {
+        use TranslationStrategy::{
             NoTranslation, NoUTF8EscapingWithSuffixes as Utf8, UnderscoreEscapingWithoutSuffixes as Bare,
         };
         check("http.server_duration", "s", Other, Bare, "http_server_duration");
@@ -252,8 +262,9 @@ mod tests {
     }
 
     #[test]
-    fn label_names() {
-        let check = |name, expected: &str| assert_eq!(label_name(name, Strategy::default()), expected);
+    fn translates_label_names() {
+        let check =
+            |name, expected: &str| assert_eq!(label_name(name, TranslationStrategy::default()), expected);
         check("http.method", "http_method");
         check("a-b c", "a_b_c");
         check("a..b", "a__b");
@@ -263,14 +274,14 @@ mod tests {
         check("größe", "gr__e");
         check("ようこそ", "");
         check("...", "");
-        assert_eq!(label_name("http.method", Strategy::NoTranslation), "http.method");
-        assert_eq!(label_name("ようこそ", Strategy::NoTranslation), "ようこそ");
-        assert_eq!(label_name("___", Strategy::NoTranslation), "");
-        assert!(matches!(label_name("plain_1", Strategy::default()), Cow::Borrowed("plain_1")));
+        assert_eq!(label_name("http.method", TranslationStrategy::NoTranslation), "http.method");
+        assert_eq!(label_name("ようこそ", TranslationStrategy::NoTranslation), "ようこそ");
+        assert_eq!(label_name("___", TranslationStrategy::NoTranslation), "");
+        assert!(matches!(label_name("plain_1", TranslationStrategy::default()), Cow::Borrowed("plain_1")));
     }
 
     #[test]
-    fn units_of_metadata() {
+    fn translates_metadata_units() {
         let cases = [
             ("Cel", "celsius"),
             ("s", "seconds"),

@@ -12,38 +12,48 @@ use proptest::prelude::*;
 use prost::Message;
 use tricord_model::{Batch, ByteSize, Labels, Tenant};
 
-use super::metrics::Output;
-use super::{Strategy as Names, Translation, translate};
-use crate::decode::otlp::{Signal, build, to_protobuf};
-use crate::decode::{Allowance, Decoded};
-use crate::label_cache::{LabelCache, Naming};
-use crate::route::{Routed, Router};
+use super::metrics::MetricTranslator;
+use super::{TranslationConfig, TranslationStrategy as Names, translate};
+use crate::decode::otlp::{OtlpSignal, build, to_protobuf};
+use crate::decode::{DecodeBudget, DecodedRequest};
+use crate::label_cache::{LabelCache, SeriesKeyMode};
+use crate::route::{RoutedRequest, ShardRouter};
 use crate::{Error, TenantLimits};
 
 /// Translates a request into memory with the production decoder and the default settings.
-pub(crate) fn walked(bytes: &[u8], allowance: &mut Allowance) -> Result<Decoded, Error> {
-    walked_as(bytes, &Translation::default(), allowance)
+pub(crate) fn translate_default(bytes: &[u8], budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
+    translate_with_walker(bytes, &TranslationConfig::default(), budget)
 }
 
-fn walked_as(bytes: &[u8], translation: &Translation, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    let mut decoded = Decoded::default();
-    translate(bytes, translation, allowance, &mut |_| Ok(()), &mut decoded)?;
+fn translate_with_walker(
+    bytes: &[u8],
+    translation: &TranslationConfig,
+    budget: &mut DecodeBudget,
+) -> Result<DecodedRequest, Error> {
+    let mut decoded = DecodedRequest::default();
+    translate(bytes, translation, budget, &mut |_| Ok(()), &mut decoded)?;
     Ok(decoded)
 }
 
 /// The reference implementation, which decodes the whole request with prost.
-fn built(bytes: &[u8], translation: &Translation, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    let request = build::request(bytes, allowance)?;
-    let mut decoded = Decoded::default();
-    let mut output = Output::new(translation, allowance, &mut decoded);
-    request.resource_metrics.iter().try_for_each(|resource| output.resource(resource))?;
+fn translate_with_prost(
+    bytes: &[u8],
+    translation: &TranslationConfig,
+    budget: &mut DecodeBudget,
+) -> Result<DecodedRequest, Error> {
+    let request = build::request(bytes, budget)?;
+    let mut decoded = DecodedRequest::default();
+    let mut output = MetricTranslator::new(translation, budget, &mut decoded);
+    request.resource_metrics.iter().try_for_each(|resource| output.translate_resource(resource))?;
     Ok(decoded)
 }
 
 /// Formats decoded data for comparison. Floats are formatted as bits, so that NaN values are compared too.
-fn shown(decoded: &Decoded) -> String {
+fn format_decoded(decoded: &DecodedRequest) -> String {
     let bits = |sample: &tricord_model::Sample| match &sample.value {
-        tricord_model::Value::Float(value) => (sample.t_ms, sample.start_ms, value.to_bits(), String::new()),
+        tricord_model::SampleValue::Float(value) => {
+            (sample.t_ms, sample.start_ms, value.to_bits(), String::new())
+        }
         other => (sample.t_ms, sample.start_ms, 0, format!("{other:?}")),
     };
     let series = decoded.batch.series.iter().map(|series| {
@@ -55,19 +65,19 @@ fn shown(decoded: &Decoded) -> String {
 
 /// Asserts that the walker and prost produce the same result, and returns the walker's result.
 #[track_caller]
-pub(crate) fn both(
+pub(crate) fn translate_and_compare(
     bytes: &[u8],
-    translation: &Translation,
-    allowance: &mut Allowance,
-) -> Result<Decoded, Error> {
-    let by_prost = built(bytes, translation, &mut allowance.clone());
-    let by_walk = walked_as(bytes, translation, allowance);
-    match (&by_walk, &by_prost) {
-        (Ok(walked), Ok(built)) => assert_eq!(shown(walked), shown(built)),
+    translation: &TranslationConfig,
+    budget: &mut DecodeBudget,
+) -> Result<DecodedRequest, Error> {
+    let by_prost = translate_with_prost(bytes, translation, &mut budget.clone());
+    let by_walker = translate_with_walker(bytes, translation, budget);
+    match (&by_walker, &by_prost) {
+        (Ok(actual), Ok(expected)) => assert_eq!(format_decoded(actual), format_decoded(expected)),
         (Err(_), Err(_)) => {}
-        _ => panic!("the walk says {by_walk:?}, prost {by_prost:?}"),
+        _ => panic!("the walker returned {by_walker:?}, but prost returned {by_prost:?}"),
     }
-    by_walk
+    by_walker
 }
 
 fn any_text() -> impl Strategy<Value = String> {
@@ -91,8 +101,8 @@ fn any_pair() -> impl Strategy<Value = KeyValue> {
     })
 }
 
-fn pairs(most: usize) -> impl Strategy<Value = Vec<KeyValue>> {
-    prop::collection::vec(any_pair(), 0..most)
+fn pairs(max_len: usize) -> impl Strategy<Value = Vec<KeyValue>> {
+    prop::collection::vec(any_pair(), 0..max_len)
 }
 
 fn any_exemplar() -> impl Strategy<Value = Exemplar> {
@@ -169,71 +179,77 @@ fn any_request() -> impl Strategy<Value = ExportMetricsServiceRequest> {
         }));
         Resource { attributes, ..Resource::default() }
     }));
-    let of_resource = (resource, prop::collection::vec(scoped, 0..3), any_text()).prop_map(
+    let resource_metrics = (resource, prop::collection::vec(scoped, 0..3), any_text()).prop_map(
         |(resource, scope_metrics, schema_url)| ResourceMetrics { resource, scope_metrics, schema_url },
     );
-    prop::collection::vec(of_resource, 0..3)
+    prop::collection::vec(resource_metrics, 0..3)
         .prop_map(|resource_metrics| ExportMetricsServiceRequest { resource_metrics })
 }
 
-fn any_translation() -> impl Strategy<Value = Translation> {
+fn any_translation() -> impl Strategy<Value = TranslationConfig> {
     let strategy = prop_oneof![
         Just(Names::UnderscoreEscapingWithSuffixes),
         Just(Names::UnderscoreEscapingWithoutSuffixes),
         Just(Names::NoUTF8EscapingWithSuffixes),
         Just(Names::NoTranslation),
     ];
-    (strategy, any::<[bool; 3]>()).prop_map(|(strategy, [all, promote_scope_metadata, nhcb])| Translation {
-        strategy,
-        promote_all_resource_attributes: all,
-        promote_scope_metadata,
-        convert_histograms_to_nhcb: nhcb,
-        ..Translation::default()
+    (strategy, any::<[bool; 3]>()).prop_map(|(strategy, [all, promote_scope_metadata, nhcb])| {
+        TranslationConfig {
+            strategy,
+            promote_all_resource_attributes: all,
+            promote_scope_metadata,
+            convert_histograms_to_nhcb: nhcb,
+            ..TranslationConfig::default()
+        }
     })
 }
 
-fn routed(memory: &LabelCache, bytes: &[u8], translation: &Translation) -> Result<Routed, Error> {
+fn route_with_cache(
+    cache: &LabelCache,
+    bytes: &[u8],
+    translation: &TranslationConfig,
+) -> Result<RoutedRequest, Error> {
     let limits = TenantLimits { max_label_value_bytes: ByteSize::new(120), ..TenantLimits::default() };
-    let mut router = Router::new(Tenant::default(), 8, limits, 1 << 10);
-    let allowance = &mut Allowance::new(64 << 20);
-    memory.with(&Tenant::default(), Naming::ByLabels, &mut router, |sink| {
-        translate(bytes, translation, allowance, &mut |_| Ok(()), sink)
+    let mut router = ShardRouter::new(Tenant::default(), 8, limits, 1 << 10);
+    let budget = &mut DecodeBudget::new(64 << 20);
+    cache.with_sink(&Tenant::default(), SeriesKeyMode::ByLabels, &mut router, |sink| {
+        translate(bytes, translation, budget, &mut |_| Ok(()), sink)
     })?;
     Ok(router.finish())
 }
 
 /// Returns the shard and formatted contents of each batch.
-fn content(routed: &Routed) -> Vec<(u32, String)> {
-    let pieces = routed.rounds.iter().flatten();
-    let read = |piece: &crate::route::Piece| {
-        let batch = Batch::decode(&piece.batch).unwrap();
-        (piece.shard.0, shown(&Decoded { batch, ..Decoded::default() }))
+fn format_batches(routed: &RoutedRequest) -> Vec<(u32, String)> {
+    let batches = routed.rounds.iter().flatten();
+    let read = |shard_batch: &crate::route::ShardBatch| {
+        let batch = Batch::decode(&shard_batch.batch).unwrap();
+        (shard_batch.shard.0, format_decoded(&DecodedRequest { batch, ..DecodedRequest::default() }))
     };
-    pieces.map(read).collect()
+    batches.map(read).collect()
 }
 
 proptest! {
     #[test]
-    fn any_request_is_translated_as_by_prost(request in any_request(), translation in any_translation()) {
-        prop_assert!(both(&request.encode_to_vec(), &translation, &mut Allowance::new(64 << 20)).is_ok());
+    fn walker_matches_prost(request in any_request(), translation in any_translation()) {
+        prop_assert!(translate_and_compare(&request.encode_to_vec(), &translation, &mut DecodeBudget::new(64 << 20)).is_ok());
     }
 
     #[test]
-    fn memory_changes_nothing(request in any_request(), translation in any_translation()) {
+    fn label_cache_does_not_change_results(request in any_request(), translation in any_translation()) {
         let bytes = request.encode_to_vec();
-        let fresh = routed(&LabelCache::default(), &bytes, &translation).unwrap();
-        let memory = LabelCache::default();
+        let fresh = route_with_cache(&LabelCache::default(), &bytes, &translation).unwrap();
+        let cache = LabelCache::default();
         for _ in 0..3 {
-            let again = routed(&memory, &bytes, &translation).unwrap();
-            prop_assert_eq!(content(&again), content(&fresh));
-            prop_assert_eq!((again.items, &again.invalid, &again.misshapen), (fresh.items, &fresh.invalid, &fresh.misshapen));
+            let again = route_with_cache(&cache, &bytes, &translation).unwrap();
+            prop_assert_eq!(format_batches(&again), format_batches(&fresh));
+            prop_assert_eq!((again.items, &again.invalid, &again.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
         }
     }
 
     /// Changes one byte or truncates the request. The result must not depend on whether the original request
     /// is in the label cache.
     #[test]
-    fn damaged_requests_are_judged_as_by_prost(
+    fn walker_matches_prost_on_corrupt_requests(
         request in any_request(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
@@ -241,19 +257,19 @@ proptest! {
     ) {
         let mut bytes = request.encode_to_vec();
         prop_assume!(!bytes.is_empty());
-        let (translation, memory) = (Translation::default(), LabelCache::default());
-        routed(&memory, &bytes, &translation).unwrap();
+        let (translation, cache) = (TranslationConfig::default(), LabelCache::default());
+        route_with_cache(&cache, &bytes, &translation).unwrap();
         let at = at.index(bytes.len());
         if cut { bytes.truncate(at) } else { bytes[at] = byte }
-        let _ = both(&bytes, &translation, &mut Allowance::new(64 << 20));
+        let _ = translate_and_compare(&bytes, &translation, &mut DecodeBudget::new(64 << 20));
         let (fresh, again) =
-            (routed(&LabelCache::default(), &bytes, &translation), routed(&memory, &bytes, &translation));
-        prop_assert_eq!(again.ok().map(|routed| content(&routed)), fresh.ok().map(|routed| content(&routed)));
+            (route_with_cache(&LabelCache::default(), &bytes, &translation), route_with_cache(&cache, &bytes, &translation));
+        prop_assert_eq!(again.ok().map(|routed| format_batches(&routed)), fresh.ok().map(|routed| format_batches(&routed)));
     }
 }
 
 #[test]
-fn what_was_seen_is_recalled() {
+fn repeated_series_hits_label_cache() {
     let pair = |key: &str, value| KeyValue {
         key: key.into(),
         value: Some(AnyValue { value: Some(value) }),
@@ -276,28 +292,28 @@ fn what_was_seen_is_recalled() {
             ..Resource::default()
         };
         let scope_metrics = vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];
-        let of_resource =
+        let resource_metrics =
             ResourceMetrics { resource: Some(resource), scope_metrics, ..ResourceMetrics::default() };
-        ExportMetricsServiceRequest { resource_metrics: vec![of_resource] }.encode_to_vec()
+        ExportMetricsServiceRequest { resource_metrics: vec![resource_metrics] }.encode_to_vec()
     };
-    let memory = LabelCache::default();
+    let cache = LabelCache::default();
     let batch = |value| {
-        let routed = routed(&memory, &request(value), &Translation::default()).unwrap();
+        let routed = route_with_cache(&cache, &request(value), &TranslationConfig::default()).unwrap();
         let bytes = routed.rounds[0][0].batch.clone();
         let views = tricord_model::BatchView::read(&bytes).unwrap();
-        let is_sent = matches!(views.series[0].labels, tricord_model::LabelsView::Sent(_));
+        let is_sent = matches!(views.series[0].labels, tricord_model::LabelsView::Wire(_));
         (is_sent, Batch::decode(&bytes).unwrap().series)
     };
     let (first, second) = (batch(1.0), batch(2.0));
     assert_eq!((first.0, second.0), (false, true));
     assert_eq!(first.1[0].labels, second.1[0].labels);
     assert_eq!(second.1[0].labels.get("http_method"), Some("GET"));
-    assert_eq!(second.1[0].samples[0].value, tricord_model::Value::Float(2.0));
+    assert_eq!(second.1[0].samples[0].value, tricord_model::SampleValue::Float(2.0));
 }
 
 #[test]
 fn the_label_cache_respects_derived_instances() {
-    let memory = LabelCache::default();
+    let cache = LabelCache::default();
     let ingest = |resource_key: &str, job: &str| {
         let pair =
             |key: &str, value: &str| format!(r#"{{"key":"{key}","value":{{"stringValue":"{value}"}}}}"#);
@@ -307,9 +323,10 @@ fn the_label_cache_respects_derived_instances() {
             r#"{{"resourceMetrics":[{{"resource":{{"attributes":[{resource}]}},"scopeMetrics":[{{"metrics":[{{"name":"up",
                 "gauge":{{"dataPoints":[{{"timeUnixNano":"60000000000","asInt":1,"attributes":[{attributes}]}}]}}}}]}}]}}]}}"#
         );
-        let bytes = to_protobuf(Signal::Metrics, json.as_bytes()).unwrap();
-        let routed = routed(&memory, &bytes, &Translation::default()).unwrap();
-        let batches = routed.rounds.iter().flatten().map(|piece| Batch::decode(&piece.batch).unwrap());
+        let bytes = to_protobuf(OtlpSignal::Metrics, json.as_bytes()).unwrap();
+        let routed = route_with_cache(&cache, &bytes, &TranslationConfig::default()).unwrap();
+        let batches =
+            routed.rounds.iter().flatten().map(|shard_batch| Batch::decode(&shard_batch.batch).unwrap());
         let mut series = batches.flat_map(|batch| batch.series);
         series.find(|series| series.labels.name() == "up").unwrap().labels.without_name()
     };

@@ -5,21 +5,21 @@
 //! `metrics` module translates it. That slow path also produces the errors for malformed input. The path for
 //! a message is chosen before any of its data reaches the sink.
 
-use tricord_model::protobuf::Fields;
-use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SeriesBatch, SeriesData, Value};
+use tricord_model::protobuf::ProtoFields;
+use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SampleValue, SeriesBatch, SeriesData};
 
-use super::labels::{Pairs, scope};
-use super::metrics::{Family, NO_RECORDED_VALUE, Output, Told, millis};
-use super::sent::Point;
-use super::target::Target;
-use super::{MetricShape, Translation};
+use super::labels::{LabelPairs, scope_labels};
+use super::metrics::{MetricDescriptor, MetricFamily, MetricTranslator, NO_RECORDED_VALUE_FLAG, ns_to_ms};
+use super::sent::NumberPoint;
+use super::target::ResourceTarget;
+use super::{SuffixKind, TranslationConfig};
 use crate::decode::otlp::build;
 use crate::decode::sent::push_label;
-use crate::decode::{Allowance, Sink};
+use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 
 /// Memory is reserved for a data point that prost decodes only if its encoding has at least this size.
-const LARGE_POINT: usize = 4 << 10;
+const LARGE_POINT_BYTES: usize = 4 << 10;
 
 /// Translates an encoded `ExportMetricsServiceRequest` and writes the series to `sink`.
 ///
@@ -32,35 +32,39 @@ const LARGE_POINT: usize = 4 << 10;
 /// contain part of the request.
 pub fn translate(
     bytes: &[u8],
-    translation: &Translation,
-    allowance: &mut Allowance,
+    translation: &TranslationConfig,
+    budget: &mut DecodeBudget,
     reserve: &mut dyn FnMut(usize) -> Result<(), Error>,
-    sink: &mut impl Sink,
+    sink: &mut impl SeriesSink,
 ) -> Result<(), Error> {
-    if !is_sound(bytes, 1) {
+    if !is_well_formed(bytes, 1) {
         // Let prost produce a descriptive error.
-        return build::request(bytes, allowance).map(|_| ());
+        return build::request(bytes, budget).map(|_| ());
     }
-    let mut walk = Walk { output: Output::new(translation, allowance, sink), reserve, sent: Vec::new() };
-    each(bytes, 1).try_for_each(|resource| walk.resource(resource))
+    let mut walker = MetricsWalker {
+        translator: MetricTranslator::new(translation, budget, sink),
+        reserve,
+        cache_key: Vec::new(),
+    };
+    repeated_field(bytes, 1).try_for_each(|resource| walker.walk_resource(resource))
 }
 
-struct Walk<'a, S> {
-    output: Output<'a, S>,
+struct MetricsWalker<'a, S> {
+    translator: MetricTranslator<'a, S>,
     reserve: &'a mut dyn FnMut(usize) -> Result<(), Error>,
     /// The current label cache key: the labels that the metric's data points share, followed by those of the
     /// current point.
-    sent: Vec<u8>,
+    cache_key: Vec<u8>,
 }
 
 /// Returns whether all fields of a message can be parsed, and every field with `field_number` is
 /// length-delimited.
-fn is_sound(bytes: &[u8], wanted: u32) -> bool {
-    let mut message = Fields(bytes);
+fn is_well_formed(bytes: &[u8], field_number: u32) -> bool {
+    let mut message = ProtoFields(bytes);
     loop {
         match message.try_next() {
             Ok(None) => return true,
-            Ok(Some((number, field))) if number != wanted || field.try_bytes(number).is_ok() => {}
+            Ok(Some((number, field))) if number != field_number || field.try_bytes(number).is_ok() => {}
             _ => return false,
         }
     }
@@ -68,32 +72,33 @@ fn is_sound(bytes: &[u8], wanted: u32) -> bool {
 
 /// Iterates over a repeated message field of a well-formed message. The elements are not collected, because a
 /// request can contain one in every two bytes.
-fn each(bytes: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
-    let mut message = Fields(bytes);
+fn repeated_field(bytes: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
+    let mut message = ProtoFields(bytes);
     let fields = std::iter::from_fn(move || message.try_next().ok().flatten());
-    fields
-        .filter_map(move |(number, field)| if number == wanted { field.try_bytes(number).ok() } else { None })
+    fields.filter_map(
+        move |(number, field)| if number == field_number { field.try_bytes(number).ok() } else { None },
+    )
 }
 
 /// A `ResourceMetrics` or `ScopeMetrics` message. Both consist of a header (the resource or scope), repeated
 /// children in field 2, and a schema URL.
 #[derive(Default)]
-struct Group<'a> {
-    head: Option<&'a [u8]>,
+struct GroupMessage<'a> {
+    header: Option<&'a [u8]>,
     schema_url: &'a str,
 }
 
-impl<'a> Group<'a> {
-    const MEMBERS: u32 = 2;
+impl<'a> GroupMessage<'a> {
+    const CHILDREN_FIELD: u32 = 2;
 
-    fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (mut group, mut message) = (Self::default(), Fields(bytes));
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (mut group, mut message) = (Self::default(), ProtoFields(bytes));
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
                 // Protobuf merges repeated occurrences of a message field, so leave this case to prost.
-                1 if group.head.is_some() => return None,
-                1 => group.head = Some(field.try_bytes(number).ok()?),
-                Self::MEMBERS => drop(field.try_bytes(number).ok()?),
+                1 if group.header.is_some() => return None,
+                1 => group.header = Some(field.try_bytes(number).ok()?),
+                Self::CHILDREN_FIELD => drop(field.try_bytes(number).ok()?),
                 3 => group.schema_url = field.try_str(number).ok()?,
                 _ => {}
             }
@@ -103,23 +108,23 @@ impl<'a> Group<'a> {
 }
 
 /// A gauge or sum whose data points have not been decoded yet.
-struct Numbers<'a> {
-    told: Told<'a>,
+struct NumberMetric<'a> {
+    descriptor: MetricDescriptor<'a>,
     /// Whether the metric has `metadata` attributes.
     has_metadata: bool,
     /// The encoded `Gauge` or `Sum` message, which contains the data points.
     data: &'a [u8],
 }
 
-impl<'a> Numbers<'a> {
-    const METADATA: u32 = 12;
-    const POINTS: u32 = 1;
+impl<'a> NumberMetric<'a> {
+    const METADATA_FIELD: u32 = 12;
+    const DATA_POINTS_FIELD: u32 = 1;
 
     /// Parses a metric. Returns `None` if it is malformed or is not a single gauge or sum.
-    fn read(bytes: &'a [u8]) -> Option<Self> {
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut name, mut description, mut unit) = ("", "", "");
         let (mut has_metadata, mut data) = (false, None);
-        let mut message = Fields(bytes);
+        let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
                 1 => name = field.try_str(number).ok()?,
@@ -127,7 +132,7 @@ impl<'a> Numbers<'a> {
                 3 => unit = field.try_str(number).ok()?,
                 5 | 7 if data.is_none() => data = Some((number == 7, field.try_bytes(number).ok()?)),
                 5 | 7 | 9..=11 => return None,
-                Self::METADATA => {
+                Self::METADATA_FIELD => {
                     field.try_bytes(number).ok()?;
                     has_metadata = true;
                 }
@@ -136,138 +141,154 @@ impl<'a> Numbers<'a> {
         }
         let (is_sum, data) = data?;
         let (mut temporality, mut is_monotonic, mut points) = (0, false, 0);
-        let mut message = Fields(data);
+        let mut message = ProtoFields(data);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
-                Self::POINTS => points += field.try_bytes(number).map(|_| 1).ok()?,
+                Self::DATA_POINTS_FIELD => points += field.try_bytes(number).map(|_| 1).ok()?,
                 2 if is_sum => temporality = field.try_varint(number).ok()? as i32,
                 3 if is_sum => is_monotonic = field.try_varint(number).ok()? != 0,
                 _ => {}
             }
         }
-        let (shape, kind) = match (is_sum, is_monotonic) {
-            (false, _) => (MetricShape::Gauge, MetricKind::Gauge),
-            (true, true) => (MetricShape::MonotonicSum, MetricKind::Counter),
-            (true, false) => (MetricShape::Other, MetricKind::Gauge),
+        let (suffix_kind, kind) = match (is_sum, is_monotonic) {
+            (false, _) => (SuffixKind::Gauge, MetricKind::Gauge),
+            (true, true) => (SuffixKind::MonotonicSum, MetricKind::Counter),
+            (true, false) => (SuffixKind::Other, MetricKind::Gauge),
         };
         let temporality = is_sum.then_some(temporality);
-        let told = Told { name, description, unit, shape, kind, temporality, points };
-        Some(Self { told, has_metadata, data })
+        let descriptor =
+            MetricDescriptor { name, description, unit, suffix_kind, kind, temporality, point_count: points };
+        Some(Self { descriptor, has_metadata, data })
     }
 }
 
-impl<S: Sink> Walk<'_, S> {
+impl<S: SeriesSink> MetricsWalker<'_, S> {
     /// Decodes a message with prost and reserves the memory that it uses.
-    fn build<M>(
+    fn decode_with_prost<M>(
         &mut self,
-        piece: impl FnOnce(&[u8], &mut Allowance) -> Result<M, Error>,
+        decode: impl FnOnce(&[u8], &mut DecodeBudget) -> Result<M, Error>,
         bytes: &[u8],
     ) -> Result<M, Error> {
-        let before = self.output.allowance.used();
-        let built = piece(bytes, self.output.allowance)?;
-        (self.reserve)(self.output.allowance.used() - before)?;
-        Ok(built)
+        let used_before = self.translator.budget.used();
+        let message = decode(bytes, self.translator.budget)?;
+        (self.reserve)(self.translator.budget.used() - used_before)?;
+        Ok(message)
     }
 
-    fn resource(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let Some(group) = Group::read(bytes) else {
-            let built = self.build(build::resource_metrics, bytes)?;
-            return self.output.resource(&built);
+    fn walk_resource(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let Some(group) = GroupMessage::parse(bytes) else {
+            let message = self.decode_with_prost(build::resource_metrics, bytes)?;
+            return self.translator.translate_resource(&message);
         };
-        let head = group.head.map(|head| build::resource(head, self.output.allowance)).transpose()?;
-        let Ok(mut target) = Target::new(head.as_ref(), self.output.translation) else {
+        let header =
+            group.header.map(|header| build::resource(header, self.translator.budget)).transpose()?;
+        let Ok(mut target) = ResourceTarget::new(header.as_ref(), self.translator.translation) else {
             // The resource is invalid. The slow path counts all of its data points as rejected.
-            let built = self.build(build::resource_metrics, bytes)?;
-            return self.output.resource(&built);
+            let message = self.decode_with_prost(build::resource_metrics, bytes)?;
+            return self.translator.translate_resource(&message);
         };
-        each(bytes, Group::MEMBERS).try_for_each(|scoped| self.scope(scoped, &mut target))?;
-        self.output.finish(target)
+        repeated_field(bytes, GroupMessage::CHILDREN_FIELD)
+            .try_for_each(|scope_metrics| self.walk_scope(scope_metrics, &mut target))?;
+        self.translator.write_target_info(target)
     }
 
-    fn scope(&mut self, bytes: &[u8], target: &mut Target<'_>) -> Result<(), Error> {
-        let Some(group) = Group::read(bytes) else {
-            let built = self.build(build::scope_metrics, bytes)?;
-            return self.output.scope(&built, target);
+    fn walk_scope(&mut self, bytes: &[u8], target: &mut ResourceTarget<'_>) -> Result<(), Error> {
+        let Some(group) = GroupMessage::parse(bytes) else {
+            let message = self.decode_with_prost(build::scope_metrics, bytes)?;
+            return self.translator.translate_scope(&message, target);
         };
-        let head = group.head.map(|head| build::scope(head, self.output.allowance)).transpose()?;
-        let translation = self.output.translation;
-        let lent = match translation.promote_scope_metadata {
-            true => scope(head.as_ref(), group.schema_url, translation.strategy),
-            false => Pairs::default(),
+        let header = group.header.map(|header| build::scope(header, self.translator.budget)).transpose()?;
+        let translation = self.translator.translation;
+        let scope_pairs = match translation.promote_scope_metadata {
+            true => scope_labels(header.as_ref(), group.schema_url, translation.strategy),
+            false => LabelPairs::default(),
         };
-        each(bytes, Group::MEMBERS).try_for_each(|metric| self.metric(metric, &lent, target))
+        repeated_field(bytes, GroupMessage::CHILDREN_FIELD)
+            .try_for_each(|metric| self.walk_metric(metric, &scope_pairs, target))
     }
 
-    fn metric(&mut self, bytes: &[u8], scope: &Pairs<'_>, target: &mut Target<'_>) -> Result<(), Error> {
-        let Some(numbers) = Numbers::read(bytes) else {
-            let built = self.build(build::metric, bytes)?;
-            return self.output.metric(&built, scope, target);
+    fn walk_metric(
+        &mut self,
+        bytes: &[u8],
+        scope: &LabelPairs<'_>,
+        target: &mut ResourceTarget<'_>,
+    ) -> Result<(), Error> {
+        let Some(metric) = NumberMetric::parse(bytes) else {
+            let message = self.decode_with_prost(build::metric, bytes)?;
+            return self.translator.translate_metric(&message, scope, target);
         };
-        if numbers.has_metadata {
-            let allowance = &mut *self.output.allowance;
-            each(bytes, Numbers::METADATA).try_for_each(|pair| build::check_pair(pair, allowance))?;
+        if metric.has_metadata {
+            let budget = &mut *self.translator.budget;
+            repeated_field(bytes, NumberMetric::METADATA_FIELD)
+                .try_for_each(|pair| build::check_metadata_attribute(pair, budget))?;
         }
-        let mut points = each(numbers.data, Numbers::POINTS);
-        let Some(family) = self.output.family(&numbers.told, scope)? else {
+        let mut points = repeated_field(metric.data, NumberMetric::DATA_POINTS_FIELD);
+        let Some(family) = self.translator.register_family(&metric.descriptor, scope)? else {
             // The data points have been counted as rejected, but a malformed one must still fail the request.
-            return points.try_for_each(|point| self.build(build::number_point, point).map(|_| ()));
+            return points
+                .try_for_each(|point| self.decode_with_prost(build::number_point, point).map(|_| ()));
         };
-        self.sent.clear();
-        let is_short = push_label(METRIC_NAME, &family.name, &mut self.sent)
-            && target.push_lent(&mut self.sent)
-            && scope.push_to(&mut self.sent);
-        let shared = self.sent.len();
+        self.cache_key.clear();
+        let is_cacheable = push_label(METRIC_NAME, &family.name, &mut self.cache_key)
+            && target.append_cache_key(&mut self.cache_key)
+            && scope.append_cache_key(&mut self.cache_key);
+        let prefix_len = self.cache_key.len();
         for bytes in points {
-            self.sent.truncate(shared);
-            let point = is_short.then(|| self.read_point(bytes)).flatten();
+            self.cache_key.truncate(prefix_len);
+            let point = is_cacheable.then(|| self.parse_point(bytes)).flatten();
             match point {
-                Some(point) => self.point(bytes, &point, &family, target)?,
-                None => self.build_point(bytes, &family, target, false)?,
+                Some(point) => self.write_point(bytes, &point, &family, target)?,
+                None => self.write_point_with_prost(bytes, &family, target, false)?,
             }
         }
         Ok(())
     }
 
-    fn read_point(&mut self, bytes: &[u8]) -> Option<Point> {
-        Point::read(bytes, self.output.translation.strategy, &mut self.sent)
+    fn parse_point(&mut self, bytes: &[u8]) -> Option<NumberPoint> {
+        NumberPoint::parse(bytes, self.translator.translation.strategy, &mut self.cache_key)
     }
 
     /// Writes a data point through the label cache, or through the slow path on a cache miss.
-    fn point(
+    fn write_point(
         &mut self,
         bytes: &[u8],
-        point: &Point,
-        family: &Family<'_>,
-        target: &mut Target<'_>,
+        point: &NumberPoint,
+        family: &MetricFamily<'_>,
+        target: &mut ResourceTarget<'_>,
     ) -> Result<(), Error> {
-        let cost = size_of::<SeriesBatch>() + size_of::<Sample>() + self.sent.len();
-        let (t_ms, stale) = (millis(point.time_ns), point.flags & NO_RECORDED_VALUE != 0);
+        let cost = size_of::<SeriesBatch>() + size_of::<Sample>() + self.cache_key.len();
+        let (t_ms, is_stale) = (ns_to_ms(point.time_ns), point.flags & NO_RECORDED_VALUE_FLAG != 0);
         let sample = Sample {
             t_ms,
-            start_ms: if family.started && !stale { millis(point.start_ns) } else { 0 },
-            value: Value::Float(if stale { STALE_NAN } else { point.value }),
+            start_ms: if family.has_start_time && !is_stale { ns_to_ms(point.start_ns) } else { 0 },
+            value: SampleValue::Float(if is_stale { STALE_NAN } else { point.value }),
         };
-        let data = SeriesData { samples: &[sample], exemplars: &[], delta: family.delta };
-        if !self.output.sink.recall(&self.sent, &data) {
-            return self.build_point(bytes, family, target, true);
+        let data = SeriesData { samples: &[sample], exemplars: &[], delta: family.is_delta };
+        if !self.translator.sink.try_push_cached(&self.cache_key, &data) {
+            return self.write_point_with_prost(bytes, family, target, true);
         }
-        target.seen(t_ms);
-        self.output.allowance.charge(cost)
+        target.observe_timestamp(t_ms);
+        self.translator.budget.charge(cost)
     }
 
     /// Decodes a data point with prost and writes it. If `has_cache_key` is set, the current key is cached,
     /// provided that it matches the translated labels.
-    fn build_point(
+    fn write_point_with_prost(
         &mut self,
         bytes: &[u8],
-        family: &Family<'_>,
-        target: &mut Target<'_>,
-        is_sent: bool,
+        family: &MetricFamily<'_>,
+        target: &mut ResourceTarget<'_>,
+        has_cache_key: bool,
     ) -> Result<(), Error> {
-        let built = match bytes.len() < LARGE_POINT {
-            true => build::number_point(bytes, self.output.allowance)?,
-            false => self.build(build::number_point, bytes)?,
+        let message = match bytes.len() < LARGE_POINT_BYTES {
+            true => build::number_point(bytes, self.translator.budget)?,
+            false => self.decode_with_prost(build::number_point, bytes)?,
         };
-        self.output.number(&built, family, target, is_sent.then_some(self.sent.as_slice()))
+        self.translator.write_number_point(
+            &message,
+            family,
+            target,
+            has_cache_key.then_some(self.cache_key.as_slice()),
+        )
     }
 }

@@ -4,40 +4,46 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, LocalCluster, Shape, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::{BINARY, LIMIT, fails};
+use super::{BINARY, TIMEOUT, expect_failure};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
-    let shape =
-        Shape { metadata: 1, data_nodes: 1, replicas: 1, min_insync: 1, shards: 2, ..Shape::default() };
+async fn every_role_reports_wrong_metadata_address() -> Result<()> {
+    let shape = ClusterTopology {
+        metadata: 1,
+        data_nodes: 1,
+        replicas: 1,
+        min_insync: 1,
+        shards: 2,
+        ..ClusterTopology::default()
+    };
     let mut cluster = LocalCluster::start(BINARY, &shape).await?;
     let address = |cluster: &LocalCluster, name: &str, rpc: bool| -> Result<String> {
         let member = cluster.member(name)?;
         if rpc { member.rpc.clone().context("no address") } else { Ok(member.http.clone()) }
     };
     // A closed port, an HTTP port, and the RPC port of another role.
-    let nobody = "127.0.0.1:9".to_owned();
-    let wrong = [
-        (nobody, "Connection refused"),
+    let closed_port = "127.0.0.1:9".to_owned();
+    let wrong_addresses = [
+        (closed_port, "Connection refused"),
         (address(&cluster, "metadata-1", false)?, "another kind of port"),
         (address(&cluster, "querier-1", true)?, "another kind of port"),
     ];
-    for (address, back) in &wrong {
-        let asked = Instant::now();
-        let said = fails(&["status", "--metadata", address]).await?;
-        ensure!(said.contains(address.as_str()) && said.contains(back), "{said}");
-        ensure!(asked.elapsed() < LIMIT / 2, "it asked for {:?}", asked.elapsed());
+    for (address, expected_error) in &wrong_addresses {
+        let started = Instant::now();
+        let printed = expect_failure(&["status", "--metadata", address]).await?;
+        ensure!(printed.contains(address.as_str()) && printed.contains(expected_error), "{printed}");
+        ensure!(started.elapsed() < TIMEOUT / 2, "the command took {:?}", started.elapsed());
         for name in ["ingester-1", "proxy-1"] {
-            tell(&mut cluster, name, address, back).await?;
+            check_role_reports_error(&mut cluster, name, address, expected_error).await?;
         }
     }
-    for (address, back) in &wrong[..2] {
-        tell(&mut cluster, "querier-1", address, back).await?;
+    for (address, expected_error) in &wrong_addresses[..2] {
+        check_role_reports_error(&mut cluster, "querier-1", address, expected_error).await?;
     }
     // A wrong address is skipped if the list also has correct ones.
-    let mixed = format!("--metadata={},{}", wrong[1].0, cluster.metadata_addresses());
+    let mixed = format!("--metadata={},{}", wrong_addresses[1].0, cluster.metadata_addresses());
     cluster.kill("querier-1").await?;
     for name in ["querier-1", "ingester-1", "proxy-1"] {
         if name != "querier-1" {
@@ -47,37 +53,42 @@ async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
     }
 
     // The address belongs to a member of another cluster.
-    let other = LocalCluster::start(BINARY, &shape).await?;
-    let strange = other.metadata_addresses();
+    let other_cluster = LocalCluster::start(BINARY, &shape).await?;
+    let foreign_metadata = other_cluster.metadata_addresses();
     cluster.kill("querier-1").await?;
-    cluster.start_again("querier-1", &[], &[&format!("--metadata={strange}")])?;
-    cluster.process("querier-1")?.wait_ended(LIMIT).await?;
+    cluster.respawn("querier-1", &[], &[&format!("--metadata={foreign_metadata}")])?;
+    cluster.process("querier-1")?.wait_for_exit(TIMEOUT).await?;
     let log = cluster.process("querier-1")?.log();
     ensure!(log.contains("the caller belongs to cluster"), "{log}");
-    let mixed = format!("--metadata={strange},{}", cluster.metadata_addresses());
+    let mixed = format!("--metadata={foreign_metadata},{}", cluster.metadata_addresses());
     cluster.restart_with("querier-1", &[], &[&mixed]).await
 }
 
 /// Restarts a process with a wrong address, and checks that its readiness endpoint and its log report
 /// `expected_error`.
-async fn tell(cluster: &mut LocalCluster, name: &str, address: &str, back: &str) -> Result<()> {
+async fn check_role_reports_error(
+    cluster: &mut LocalCluster,
+    name: &str,
+    address: &str,
+    expected_error: &str,
+) -> Result<()> {
     cluster.kill(name).await?;
-    cluster.start_again(name, &[], &[&format!("--metadata={address}")])?;
-    let http = Client::new(&cluster.member(name)?.http);
-    eventually(LIMIT, || async {
+    cluster.respawn(name, &[], &[&format!("--metadata={address}")])?;
+    let http = TestClient::new(&cluster.member(name)?.http);
+    eventually(TIMEOUT, || async {
         let ready = http.get("/health/ready", &[]).await?;
         let text = ready.text();
-        ensure!(ready.status == 503 && text.contains(address) && text.contains(back), "{text}");
+        ensure!(ready.status == 503 && text.contains(address) && text.contains(expected_error), "{text}");
         Ok(())
     })
     .await
     .with_context(|| format!("{name} with {address}"))?;
-    let wanted = format!("{address}: ");
+    let address_prefix = format!("{address}: ");
     let cluster = &*cluster;
     let log = cluster.data_dir().join(format!("{name}.log"));
-    eventually(LIMIT, || async {
+    eventually(TIMEOUT, || async {
         let log = std::fs::read_to_string(&log)?;
-        ensure!(log.contains(&wanted) && log.contains(back), "{log}");
+        ensure!(log.contains(&address_prefix) && log.contains(expected_error), "{log}");
         Ok(())
     })
     .await

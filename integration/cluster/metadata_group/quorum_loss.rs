@@ -4,184 +4,186 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{Client, LocalCluster, Shape, Single, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
-use super::{BINARY, LIMIT, fails, succeeds, text};
-use crate::faults::oracle::{Writer, Written, acknowledges, now_ms, written};
+use super::{BINARY, TIMEOUT, expect_failure, expect_success, output_text};
+use crate::faults::oracle::{AckLog, OracleWriter, check_readable, now_ms, write_probe};
 
 const MEMBERS: [&str; 3] = ["metadata-1", "metadata-2", "metadata-3"];
 
 /// Changes the suffix of a member's data directory, to simulate removing or reattaching its disk.
-fn change_disk(cluster: &LocalCluster, name: &str, from: &str, to: &str) -> Result<()> {
-    let at = |place: &str| cluster.data_dir().join(format!("{name}{place}"));
-    std::fs::rename(at(from), at(to)).with_context(|| format!("the disk of {name}"))
+fn rename_data_dir(cluster: &LocalCluster, name: &str, from: &str, to: &str) -> Result<()> {
+    let path_with = |suffix: &str| cluster.data_dir().join(format!("{name}{suffix}"));
+    std::fs::rename(path_with(from), path_with(to))
+        .with_context(|| format!("cannot rename the data directory of {name}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
     let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
-    let before = Writer::start(ingester.clone());
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let before = OracleWriter::start(ingester.clone());
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let before = before.finish().await?;
     // Wait until the timestamps of the next writer cannot overlap those of the first.
     let end_ms = before.start_ms + before.acknowledged.last().map_or(0, |serial| *serial as i64);
-    eventually(LIMIT, || async {
-        ensure!(now_ms() > end_ms, "not yet");
+    eventually(TIMEOUT, || async {
+        ensure!(now_ms() > end_ms, "the clock has not passed the last written timestamp");
         Ok(())
     })
     .await?;
-    let writer = Writer::start(ingester.clone());
+    let writer = OracleWriter::start(ingester.clone());
 
     let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node];
     for name in &MEMBERS[..2] {
         cluster.kill(name).await?;
-        change_disk(&cluster, name, "", ".old")?;
-        cluster.start_again(name, &[], &[])?;
+        rename_data_dir(&cluster, name, "", ".old")?;
+        cluster.respawn(name, &[], &[])?;
     }
     // The data nodes keep serving and can supply a complete backup.
     let dir = tempfile::tempdir()?;
     let into = dir.path().join("backup");
     let into = into.to_string_lossy();
-    let said = succeeds(&["backup", "--into", &into, "--data-nodes", &node]).await?;
-    ensure!(said.contains("16 shards"), "{said}");
-    comes_back(&into, &before).await?;
+    let printed = expect_success(&["backup", "--into", &into, "--data-nodes", &node]).await?;
+    ensure!(printed.contains("16 shards"), "{printed}");
+    check_backup_restores(&into, &before).await?;
 
     // `init` must not create a second cluster, and `recover` must not bypass the surviving member.
     let lost = metadata.split(',').take(2).collect::<Vec<_>>().join(",");
-    let refused = eventually(LIMIT, || async { fails(&["init", "--metadata", &lost]).await }).await?;
-    ensure!(refused.contains("exists already"), "{refused}");
-    let refused = fails(&recover).await?;
-    ensure!(refused.contains("has the directory of member 3"), "{refused}");
+    let error =
+        eventually(TIMEOUT, || async { expect_failure(&["init", "--metadata", &lost]).await }).await?;
+    ensure!(error.contains("already exists"), "{error}");
+    let error = expect_failure(&recover).await?;
+    ensure!(error.contains("has the data directory of member 3"), "{error}");
     cluster.kill(MEMBERS[2]).await?;
-    change_disk(&cluster, MEMBERS[2], "", ".old")?;
-    cluster.start_again(MEMBERS[2], &[], &[])?;
+    rename_data_dir(&cluster, MEMBERS[2], "", ".old")?;
+    cluster.respawn(MEMBERS[2], &[], &[])?;
 
     // Without `--confirm`, nothing changes.
-    let told = eventually(LIMIT, || async {
-        let told = fails(&recover).await?;
-        ensure!(told.contains("nothing is changed yet"), "{told}");
-        Ok(told)
+    let preview = eventually(TIMEOUT, || async {
+        let preview = expect_failure(&recover).await?;
+        ensure!(preview.contains("nothing was changed; if the old metadata group"), "{preview}");
+        Ok(preview)
     })
     .await?;
-    let id = told.split("--confirm ").nth(1).context("no id")?.trim().to_owned();
-    let refused = fails(&[&recover[..], &["--confirm", "another"]].concat()).await?;
-    ensure!(refused.contains("nothing is changed"), "{refused}");
-    let formed = succeeds(&[&recover[..], &["--confirm", &id]].concat()).await?;
-    ensure!(formed.contains(&id) && formed.contains("3 members vote"), "{formed}");
-    let refused = fails(&[&recover[..], &["--confirm", &id]].concat()).await?;
-    ensure!(refused.contains("has the directory of member 1001"), "{refused}");
+    let id = preview.split("--confirm ").nth(1).context("no id")?.trim().to_owned();
+    let error = expect_failure(&[&recover[..], &["--confirm", "another"]].concat()).await?;
+    ensure!(error.contains("nothing was changed"), "{error}");
+    let recovered = expect_success(&[&recover[..], &["--confirm", &id]].concat()).await?;
+    ensure!(recovered.contains(&id) && recovered.contains("3 voting members"), "{recovered}");
+    let error = expect_failure(&[&recover[..], &["--confirm", &id]].concat()).await?;
+    ensure!(error.contains("has the data directory of member 1001"), "{error}");
 
     // The new group handles a failover and registers a new node.
     cluster.kill("querier-1").await?;
-    eventually(LIMIT, || acknowledges(&ingester)).await.context("writing without querier-1")?;
+    eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing without querier-1")?;
     cluster.restart("querier-1").await?;
     cluster.add_node().await?;
 
     // The old members return with their disks and are permanently fenced.
     for name in &MEMBERS[..2] {
         cluster.kill(name).await?;
-        change_disk(&cluster, name, "", ".new")?;
-        change_disk(&cluster, name, ".old", "")?;
+        rename_data_dir(&cluster, name, "", ".new")?;
+        rename_data_dir(&cluster, name, ".old", "")?;
     }
     for name in &MEMBERS[..2] {
-        cluster.start_again(name, &[], &[])?;
-        let http = Client::new(&cluster.member(name)?.http);
-        eventually(LIMIT, || async {
+        cluster.respawn(name, &[], &[])?;
+        let http = TestClient::new(&cluster.member(name)?.http);
+        eventually(TIMEOUT, || async {
             let ready = http.get("/health/ready", &[]).await?.text();
-            ensure!(ready.contains("formed anew without this member"), "{ready}");
+            ensure!(ready.contains("recovered without this member"), "{ready}");
             Ok(())
         })
         .await?;
     }
     for name in &MEMBERS[..2] {
         cluster.kill(name).await?;
-        change_disk(&cluster, name, "", ".old")?;
-        change_disk(&cluster, name, ".new", "")?;
-        cluster.start_again(name, &[], &[])?;
+        rename_data_dir(&cluster, name, "", ".old")?;
+        rename_data_dir(&cluster, name, ".new", "")?;
+        cluster.respawn(name, &[], &[])?;
     }
-    eventually(LIMIT, || acknowledges(&ingester)).await?;
-    let since = writer.finish().await?;
-    eventually(LIMIT, || since.check_kept(&proxy)).await?;
-    eventually(LIMIT, || before.check_kept(&proxy)).await
+    eventually(TIMEOUT, || write_probe(&ingester)).await?;
+    let after = writer.finish().await?;
+    eventually(TIMEOUT, || after.check_stored(&proxy)).await?;
+    eventually(TIMEOUT, || before.check_stored(&proxy)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_cluster_that_lost_its_metadata_while_it_was_off_stays_the_same() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+async fn recovers_local_cluster_that_lost_metadata_while_stopped() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
     let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let proxy = cluster.proxy()?;
-    let writer = Writer::start(cluster.ingester()?);
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(cluster.ingester()?);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let before = writer.finish().await?;
-    let status = succeeds(&["status", "--json", "--metadata", &metadata]).await?;
+    let status = expect_success(&["status", "--json", "--metadata", &metadata]).await?;
     let status: serde_json::Value = serde_json::from_str(&status)?;
     let id = status["cluster_id"].as_str().context("no id")?;
     cluster.terminate().await?;
     for name in MEMBERS {
-        change_disk(&cluster, name, "", ".old")?;
+        rename_data_dir(&cluster, name, "", ".old")?;
     }
     // Data nodes report the state on their disks while they wait for the metadata group.
     let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", id];
-    let formed = eventually(LIMIT, || succeeds(&recover));
-    let (started, formed) = tokio::join!(cluster.restart_all(), formed);
-    ensure!(formed?.contains("has a metadata group again"), "another cluster");
+    let recovered = eventually(TIMEOUT, || expect_success(&recover));
+    let (started, recovered) = tokio::join!(cluster.restart_all(), recovered);
+    ensure!(recovered?.contains("recovered the metadata group"), "the metadata group was not recovered");
     started?;
-    eventually(LIMIT, || before.check_kept(&proxy)).await
+    eventually(TIMEOUT, || before.check_stored(&proxy)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> Result<()> {
-    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
     let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let cluster_id = async || -> Result<String> {
-        let status = succeeds(&["status", "--json", "--metadata", &metadata]).await?;
+        let status = expect_success(&["status", "--json", "--metadata", &metadata]).await?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
         Ok(status["cluster_id"].as_str().context("no id")?.to_owned())
     };
     let proxy = cluster.proxy()?;
-    let writer = Writer::start(cluster.ingester()?);
-    eventually(LIMIT, || written(proxy.clone())).await?;
+    let writer = OracleWriter::start(cluster.ingester()?);
+    eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let before = writer.finish().await?;
     let original = cluster_id().await?;
     cluster.terminate().await?;
 
     // The members start first, so nothing indicates that a cluster exists.
     for name in MEMBERS {
-        change_disk(&cluster, name, "", ".old")?;
-        cluster.start_again(name, &[], &["--create-cluster"])?;
+        rename_data_dir(&cluster, name, "", ".old")?;
+        cluster.respawn(name, &[], &["--create-cluster"])?;
     }
-    let second = eventually(LIMIT, cluster_id).await?;
+    let second = eventually(TIMEOUT, cluster_id).await?;
     ensure!(second != original, "the members kept the cluster ID");
     for name in ["querier-1", "querier-2", "querier-3"] {
-        cluster.start_again(name, &[], &[])?;
+        cluster.respawn(name, &[], &[])?;
     }
     let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", &original];
-    let output = eventually(LIMIT, || succeeds(&recover)).await?;
-    ensure!(output.contains(&format!("cluster {second} is discarded")), "{output}");
+    let output = eventually(TIMEOUT, || expect_success(&recover)).await?;
+    ensure!(output.contains(&format!("cluster {second} was discarded")), "{output}");
     cluster.restart("proxy-1").await?;
-    eventually(LIMIT, || before.check_kept(&proxy)).await?;
+    eventually(TIMEOUT, || before.check_stored(&proxy)).await?;
 
     // The recovered cluster survives a restart, and has data, so it is never discarded.
     for name in MEMBERS {
         cluster.kill(name).await?;
-        cluster.start_again(name, &[], &["--create-cluster"])?;
+        cluster.respawn(name, &[], &["--create-cluster"])?;
     }
-    ensure!(eventually(LIMIT, cluster_id).await? == original, "the cluster ID changed");
-    let refused = fails(&recover).await?;
-    ensure!(refused.contains("has the directory of member 1001"), "{refused}");
+    ensure!(eventually(TIMEOUT, cluster_id).await? == original, "the cluster ID changed");
+    let error = expect_failure(&recover).await?;
+    ensure!(error.contains("has the data directory of member 1001"), "{error}");
     Ok(())
 }
 
 /// Restores a backup into a single process, and checks that it contains all writes in `ack_log`.
-async fn comes_back(from: &str, written: &Written) -> Result<()> {
+async fn check_backup_restores(from: &str, ack_log: &AckLog) -> Result<()> {
     let checked = std::process::Command::new(BINARY).arg("check").arg(Path::new(from)).output()?;
-    ensure!(checked.status.success(), "{}", text(&checked));
-    let single = Single::builder(BINARY).flags(["--shards=16"]).start().await?;
-    succeeds(&["restore", "--from", from, "--metadata", single.rpc()]).await?;
-    written.check_kept(&single.client()).await
+    ensure!(checked.status.success(), "{}", output_text(&checked));
+    let single = SingleProcess::builder(BINARY).flags(["--shards=16"]).start().await?;
+    expect_success(&["restore", "--from", from, "--metadata", single.rpc()]).await?;
+    ack_log.check_stored(&single.client()).await
 }

@@ -9,98 +9,110 @@ use tricord_promql::functions::Function;
 
 /// Allows for a different summation order, and for math libraries that round trigonometric functions
 /// differently.
-const TOLERANCE: f64 = 1e-9;
+const RELATIVE_TOLERANCE: f64 = 1e-9;
 
 /// Allows for the rounding error that remains when values in the thousands cancel out.
-const REST: f64 = 1e-11;
+const ABSOLUTE_TOLERANCE: f64 = 1e-11;
 
 /// The value of one point.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Point {
+pub(super) enum PointValue {
     Float(f64),
     Histogram(Value),
 }
 
-type Points = Vec<(i64, Point)>;
+type SeriesPoints = Vec<(i64, PointValue)>;
 
 /// One server's response to a query.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Answer {
+pub(super) enum QueryOutcome {
     /// The result type and the series, in response order.
-    Series(String, Vec<(String, Points)>),
-    Text(String),
+    Series(String, Vec<(String, SeriesPoints)>),
+    String(String),
     /// The error type and message.
-    Refused(String, String),
+    Error(String, String),
 }
 
-impl Answer {
-    pub(super) fn read(answer: &Value) -> Result<Self> {
+impl QueryOutcome {
+    pub(super) fn from_json(response: &Value) -> Result<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        if answer["status"] == "error" {
-            return Ok(Self::Refused(text(&answer["errorType"]), text(&answer["error"])));
+        if response["status"] == "error" {
+            return Ok(Self::Error(text(&response["errorType"]), text(&response["error"])));
         }
-        let (kind, result) = (text(&answer["data"]["resultType"]), &answer["data"]["result"]);
+        let (kind, result) = (text(&response["data"]["resultType"]), &response["data"]["result"]);
         match kind.as_str() {
-            "string" => Ok(Self::Text(text(&result[1]))),
-            "scalar" => Ok(Self::Series(kind, vec![(String::new(), vec![float(result)?])])),
+            "string" => Ok(Self::String(text(&result[1]))),
+            "scalar" => Ok(Self::Series(kind, vec![(String::new(), vec![parse_float_point(result)?])])),
             "vector" | "matrix" => {
-                let list = result.as_array().with_context(|| format!("no list: {answer}"))?;
-                Ok(Self::Series(kind, list.iter().map(series).collect::<Result<_>>()?))
+                let list =
+                    result.as_array().with_context(|| format!("result is not an array: {response}"))?;
+                Ok(Self::Series(kind, list.iter().map(parse_series).collect::<Result<_>>()?))
             }
-            _ => bail!("neither data nor error: {answer}"),
+            _ => bail!("response has neither data nor an error: {response}"),
         }
     }
 }
 
-fn series(one: &Value) -> Result<(String, Points)> {
-    let labels: BTreeMap<String, Value> = serde_json::from_value(one["metric"].clone())?;
-    let pairs = |single: &str, many: &str| {
-        let many = one[many].as_array().into_iter().flatten();
-        one.get(single).into_iter().chain(many).cloned().collect::<Vec<_>>()
+fn parse_series(series: &Value) -> Result<(String, SeriesPoints)> {
+    let labels: BTreeMap<String, Value> = serde_json::from_value(series["metric"].clone())?;
+    let pairs = |instant_key: &str, range_key: &str| {
+        let range_pairs = series[range_key].as_array().into_iter().flatten();
+        series.get(instant_key).into_iter().chain(range_pairs).cloned().collect::<Vec<_>>()
     };
-    let mut points = pairs("value", "values").iter().map(float).collect::<Result<Points>>()?;
+    let mut points =
+        pairs("value", "values").iter().map(parse_float_point).collect::<Result<SeriesPoints>>()?;
     for pair in pairs("histogram", "histograms") {
-        points.push((time(&pair)?, Point::Histogram(pair[1].clone())));
+        points.push((parse_timestamp_ms(&pair)?, PointValue::Histogram(pair[1].clone())));
     }
     points.sort_by_key(|(t_ms, _)| *t_ms);
     Ok((format!("{labels:?}"), points))
 }
 
-fn time(pair: &Value) -> Result<i64> {
-    Ok((pair[0].as_f64().with_context(|| format!("no time in {pair}"))? * 1000.0).round() as i64)
+fn parse_timestamp_ms(pair: &Value) -> Result<i64> {
+    Ok((pair[0].as_f64().with_context(|| format!("no timestamp in {pair}"))? * 1000.0).round() as i64)
 }
 
-fn float(pair: &Value) -> Result<(i64, Point)> {
+fn parse_float_point(pair: &Value) -> Result<(i64, PointValue)> {
     let text = pair[1].as_str().with_context(|| format!("no value in {pair}"))?;
-    Ok((time(pair)?, Point::Float(text.parse().with_context(|| text.to_owned())?)))
+    Ok((parse_timestamp_ms(pair)?, PointValue::Float(text.parse().with_context(|| text.to_owned())?)))
 }
 
 /// Describes how the two responses differ, or returns `None` if they match.
-pub(super) fn difference(expr: Option<&Expr>, ours: &Answer, theirs: &Answer) -> Option<String> {
+pub(super) fn describe_difference(
+    expr: Option<&Expr>,
+    ours: &QueryOutcome,
+    theirs: &QueryOutcome,
+) -> Option<String> {
     match (ours, theirs) {
-        (Answer::Series(our_kind, our), Answer::Series(their_kind, their)) => {
+        (QueryOutcome::Series(our_kind, our_series), QueryOutcome::Series(their_kind, their_series)) => {
             if our_kind != their_kind {
-                return Some(format!("a {our_kind} against a {their_kind}"));
+                return Some(format!("Tricord returned a {our_kind}, Prometheus a {their_kind}"));
             }
-            let sorted = our_kind == "vector" && expr.is_some_and(is_sorted);
-            different_series(our, their, sorted)
+            let check_order = our_kind == "vector" && expr.is_some_and(is_sorted);
+            diff_series(our_series, their_series, check_order)
         }
-        (Answer::Refused(our_kind, our), Answer::Refused(their_kind, their)) => {
-            let same = our_kind == their_kind && comparable(our) == comparable(their);
-            (!same).then(|| format!("{our_kind}: {our}\n  against {their_kind}: {their}"))
+        (QueryOutcome::Error(our_kind, our_message), QueryOutcome::Error(their_kind, their_message)) => {
+            let same =
+                our_kind == their_kind && normalize_error(our_message) == normalize_error(their_message);
+            (!same).then(|| {
+                format!("Tricord: {our_kind}: {our_message}\n  Prometheus: {their_kind}: {their_message}")
+            })
         }
-        (Answer::Refused(_, why), _) => Some(format!("only Tricord refuses: {why}")),
-        (_, Answer::Refused(_, why)) => Some(format!("only Prometheus refuses: {why}")),
-        _ => (ours != theirs).then(|| format!("{ours:?} against {theirs:?}")),
+        (QueryOutcome::Error(_, reason), _) => Some(format!("only Tricord rejects the query: {reason}")),
+        (_, QueryOutcome::Error(_, reason)) => Some(format!("only Prometheus rejects the query: {reason}")),
+        _ => (ours != theirs).then(|| format!("Tricord returned {ours:?}, Prometheus {theirs:?}")),
     }
 }
 
 /// Strips the parts of an error message that depend on series order or on the endpoint. Prometheus 2.42 names
 /// the invalid parameter only for instant queries.
-fn comparable(text: &str) -> &str {
+fn normalize_error(text: &str) -> &str {
     let text = text.strip_prefix("invalid parameter \"query\": ").unwrap_or(text);
-    let cut = ["found duplicate series for the match group", "multiple matches for labels"];
-    cut.iter().find_map(|known| text.find(known).map(|at| &text[..at + known.len()])).unwrap_or(text)
+    let stable_prefixes = ["found duplicate series for the match group", "multiple matches for labels"];
+    stable_prefixes
+        .iter()
+        .find_map(|prefix| text.find(prefix).map(|offset| &text[..offset + prefix.len()]))
+        .unwrap_or(text)
 }
 
 /// Whether the query defines the order of its result.
@@ -113,65 +125,71 @@ fn is_sorted(expr: &Expr) -> bool {
     }
 }
 
-fn different_series(ours: &[(String, Points)], theirs: &[(String, Points)], sorted: bool) -> Option<String> {
-    if sorted {
+fn diff_series(
+    ours: &[(String, SeriesPoints)],
+    theirs: &[(String, SeriesPoints)],
+    check_order: bool,
+) -> Option<String> {
+    if check_order {
         // Series with equal values may appear in any order.
-        let values = |list: &[(String, Points)]| {
-            list.iter().flat_map(|(_, points)| points.clone()).collect::<Points>()
+        let values = |list: &[(String, SeriesPoints)]| {
+            list.iter().flat_map(|(_, points)| points.clone()).collect::<SeriesPoints>()
         };
-        if different_points(&values(ours), &values(theirs)).is_some() {
-            return Some("another order".to_owned());
+        if diff_points(&values(ours), &values(theirs)).is_some() {
+            return Some("sort order differs".to_owned());
         }
     }
-    let by_labels = |list: &[(String, Points)]| list.iter().cloned().collect::<BTreeMap<_, _>>();
-    let (our, their) = (by_labels(ours), by_labels(theirs));
-    if our.len() != ours.len() {
-        return Some("the same series twice".to_owned());
+    let by_labels = |list: &[(String, SeriesPoints)]| list.iter().cloned().collect::<BTreeMap<_, _>>();
+    let (our_series, their_series) = (by_labels(ours), by_labels(theirs));
+    if our_series.len() != ours.len() {
+        return Some("Tricord returned a duplicate series".to_owned());
     }
-    if let Some(extra) = our.keys().find(|labels| !their.contains_key(*labels)) {
-        return Some(format!("series {extra} is only in Tricord's answer"));
+    if let Some(extra) = our_series.keys().find(|labels| !their_series.contains_key(*labels)) {
+        return Some(format!("series {extra} is only in Tricord's result"));
     }
-    if let Some(missing) = their.keys().find(|labels| !our.contains_key(*labels)) {
-        return Some(format!("series {missing} is only in Prometheus' answer"));
+    if let Some(missing) = their_series.keys().find(|labels| !our_series.contains_key(*labels)) {
+        return Some(format!("series {missing} is only in Prometheus' result"));
     }
-    our.iter().find_map(|(labels, points)| {
-        different_points(points, &their[labels]).map(|why| format!("series {labels}: {why}"))
+    our_series.iter().find_map(|(labels, points)| {
+        diff_points(points, &their_series[labels]).map(|reason| format!("series {labels}: {reason}"))
     })
 }
 
-fn different_points(ours: &Points, theirs: &Points) -> Option<String> {
-    let times = |points: &Points| points.iter().map(|(t_ms, _)| *t_ms).collect::<Vec<_>>();
+fn diff_points(ours: &SeriesPoints, theirs: &SeriesPoints) -> Option<String> {
+    let times = |points: &SeriesPoints| points.iter().map(|(t_ms, _)| *t_ms).collect::<Vec<_>>();
     if times(ours) != times(theirs) {
-        return Some(format!("points at {:?} against {:?}", times(ours), times(theirs)));
+        return Some(format!("Tricord has points at {:?}, Prometheus at {:?}", times(ours), times(theirs)));
     }
     let mut pairs = ours.iter().zip(theirs);
-    let (our, their) = pairs.find(|((_, our), (_, their))| !same(our, their))?;
-    Some(format!("{our:?} against {their:?}"))
+    let (our, their) = pairs.find(|((_, our), (_, their))| !points_match(our, their))?;
+    Some(format!("Tricord has {our:?}, Prometheus has {their:?}"))
 }
 
-fn same(ours: &Point, theirs: &Point) -> bool {
+fn points_match(ours: &PointValue, theirs: &PointValue) -> bool {
     match (ours, theirs) {
-        (Point::Float(our), Point::Float(their)) => close(*our, *their),
-        (Point::Histogram(our), Point::Histogram(their)) => close_values(our, their),
+        (PointValue::Float(our), PointValue::Float(their)) => approx_eq(*our, *their),
+        (PointValue::Histogram(our), PointValue::Histogram(their)) => json_approx_eq(our, their),
         _ => false,
     }
 }
 
-pub(super) fn close(a: f64, b: f64) -> bool {
-    (a.is_nan() && b.is_nan()) || a == b || (a - b).abs() <= (TOLERANCE * a.abs().max(b.abs())).max(REST)
+pub(super) fn approx_eq(a: f64, b: f64) -> bool {
+    (a.is_nan() && b.is_nan())
+        || a == b
+        || (a - b).abs() <= (RELATIVE_TOLERANCE * a.abs().max(b.abs())).max(ABSOLUTE_TOLERANCE)
 }
 
 /// Compares the JSON of two histograms. Numeric strings are compared as numbers, within the tolerance.
-fn close_values(a: &Value, b: &Value) -> bool {
+fn json_approx_eq(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| close_values(a, b))
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| json_approx_eq(a, b))
         }
         (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| close_values(a, b)))
+            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| json_approx_eq(a, b)))
         }
         (Value::String(a), Value::String(b)) => {
-            a == b || a.parse().is_ok_and(|a| b.parse().is_ok_and(|b| close(a, b)))
+            a == b || a.parse().is_ok_and(|a| b.parse().is_ok_and(|b| approx_eq(a, b)))
         }
         _ => a == b,
     }

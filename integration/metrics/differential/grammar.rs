@@ -9,20 +9,20 @@ use rand::seq::IndexedRandom;
 use tricord_model::{MatchOp, Matcher};
 use tricord_promql::ast::{
     Aggregate, AggregateOp, AtModifier, Binary, BinaryOp, Call, Cardinality, Duration, Expr, ExprKind,
-    Grouping, Matching, MatrixSelector, NumberLiteral, Subquery, UnaryOp, ValueType, VectorSelector,
+    Grouping, MatrixSelector, NumberLiteral, Subquery, UnaryOp, ValueType, VectorMatching, VectorSelector,
 };
 use tricord_promql::functions::Function;
 
-use super::data::{SPAN_S, START_S};
+use super::data::{DURATION_S, START_S};
 
 /// Added to each subquery range so that no step falls on its left boundary.
-const ODD_MS: i64 = 137;
+const SUBQUERY_RANGE_EXTRA_MS: i64 = 137;
 
 /// The metrics of a data set, and one name that matches nothing.
 const METRICS: [&str; 8] = ["g0", "g1", "c0_total", "c1_total", "h_bucket", "n0", "one", "none"];
 
 /// Functions that take one instant vector.
-const MAPS: [Function; 34] = {
+const INSTANT_FUNCTIONS: [Function; 34] = {
     use Function as F;
     [
         F::Abs,
@@ -63,7 +63,7 @@ const MAPS: [Function; 34] = {
 };
 
 /// Functions that take one range vector.
-const WINDOWS: [Function; 20] = {
+const RANGE_FUNCTIONS: [Function; 20] = {
     use Function as F;
     [
         F::AbsentOverTime,
@@ -99,18 +99,18 @@ pub(super) fn number(value: f64) -> Expr {
 }
 
 /// Generator of random expressions. Each method generates one production of the grammar.
-pub(super) struct Grammar<'a> {
+pub(super) struct ExprGenerator<'a> {
     pub(super) rng: &'a mut StdRng,
     /// Probability that an operand gets a random type instead of the required type.
-    pub(super) ill_typed: f64,
+    pub(super) type_error_probability: f64,
     /// Number of enclosing subqueries. Subqueries are not nested, because that would multiply the evaluation
     /// cost.
-    windows: usize,
+    subquery_depth: usize,
 }
 
-impl<'a> Grammar<'a> {
-    pub(super) fn new(rng: &'a mut StdRng, ill_typed: f64) -> Self {
-        Self { rng, ill_typed, windows: 0 }
+impl<'a> ExprGenerator<'a> {
+    pub(super) fn new(rng: &'a mut StdRng, type_error_probability: f64) -> Self {
+        Self { rng, type_error_probability, subquery_depth: 0 }
     }
 
     /// Generates a complete query, usually an instant vector.
@@ -128,12 +128,12 @@ impl<'a> Grammar<'a> {
         }
     }
 
-    fn chance(&mut self, likelihood: f64) -> bool {
-        self.rng.random_bool(likelihood)
+    fn chance(&mut self, probability: f64) -> bool {
+        self.rng.random_bool(probability)
     }
 
-    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        *of.choose(self.rng).expect("a list that is not empty")
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        *choices.choose(self.rng).expect("there is at least one choice")
     }
 
     fn call(&mut self, func: Function, args: impl FnOnce(&mut Self) -> Vec<Expr>) -> Expr {
@@ -142,8 +142,8 @@ impl<'a> Grammar<'a> {
     }
 
     /// Generates an expression of the given type, unless a type error is injected.
-    pub(super) fn of_type(&mut self, wanted: ValueType, depth: usize) -> Expr {
-        match wanted {
+    pub(super) fn expr_with_type(&mut self, value_type: ValueType, depth: usize) -> Expr {
+        match value_type {
             ValueType::Scalar => self.scalar(depth),
             ValueType::Vector => self.vector(depth),
             ValueType::Matrix => self.matrix(depth),
@@ -151,17 +151,17 @@ impl<'a> Grammar<'a> {
         }
     }
 
-    fn wrong(&mut self, depth: usize) -> Option<Expr> {
+    fn maybe_random_type(&mut self, depth: usize) -> Option<Expr> {
         let types = [ValueType::Scalar, ValueType::Vector, ValueType::Matrix, ValueType::String];
-        (self.ill_typed > 0.0 && self.rng.random_bool(self.ill_typed)).then(|| {
-            let wanted = self.pick(&types);
-            self.of_type(wanted, depth.saturating_sub(1))
+        (self.type_error_probability > 0.0 && self.rng.random_bool(self.type_error_probability)).then(|| {
+            let value_type = self.pick(&types);
+            self.expr_with_type(value_type, depth.saturating_sub(1))
         })
     }
 
     fn vector(&mut self, depth: usize) -> Expr {
-        if let Some(wrong) = self.wrong(depth) {
-            return wrong;
+        if let Some(replacement) = self.maybe_random_type(depth) {
+            return replacement;
         }
         if depth == 0 {
             return self.instant_selector();
@@ -174,21 +174,21 @@ impl<'a> Grammar<'a> {
                 let op = self.pick(&[UnaryOp::Minus, UnaryOp::Minus, UnaryOp::Plus]);
                 node(ExprKind::Unary(op, Box::new(self.vector(depth))))
             }
-            20..32 => self.with_scalar(depth),
-            32..46 => self.with_vector(depth),
+            20..32 => self.vector_scalar_binary(depth),
+            32..46 => self.vector_vector_binary(depth),
             46..62 => self.aggregate(depth),
-            62..82 => self.window(depth),
+            62..82 => self.range_function_call(depth),
             82..92 => {
-                let func = self.pick(&MAPS);
+                let func = self.pick(&INSTANT_FUNCTIONS);
                 self.call(func, |g| vec![g.vector(depth)])
             }
-            _ => self.other_call(depth),
+            _ => self.special_function_call(depth),
         }
     }
 
     fn scalar(&mut self, depth: usize) -> Expr {
-        if let Some(wrong) = self.wrong(depth) {
-            return wrong;
+        if let Some(replacement) = self.maybe_random_type(depth) {
+            return replacement;
         }
         if depth == 0 || self.chance(0.5) {
             return self.literal();
@@ -219,26 +219,26 @@ impl<'a> Grammar<'a> {
     }
 
     /// Generates an operand, in parentheses if operator precedence could change its meaning when printed.
-    fn operand(&mut self, depth: usize, make: impl FnOnce(&mut Self, usize) -> Expr) -> Expr {
-        let made = make(self, depth);
-        match made.kind {
-            ExprKind::Binary(_) | ExprKind::Unary(..) => node(ExprKind::Paren(Box::new(made))),
-            _ => made,
+    fn operand(&mut self, depth: usize, generate: impl FnOnce(&mut Self, usize) -> Expr) -> Expr {
+        let expr = generate(self, depth);
+        match expr.kind {
+            ExprKind::Binary(_) | ExprKind::Unary(..) => node(ExprKind::Paren(Box::new(expr))),
+            _ => expr,
         }
     }
 
-    fn operator(&mut self, sets: bool) -> BinaryOp {
+    fn operator(&mut self, allow_set_operators: bool) -> BinaryOp {
         use BinaryOp as B;
         let arithmetic = [B::Add, B::Sub, B::Mul, B::Div, B::Mod, B::Pow, B::Atan2];
         match self.rng.random_range(0..10) {
             0..=4 => self.pick(&arithmetic),
-            5 | 6 if sets => self.pick(&[B::And, B::Or, B::Unless]),
+            5 | 6 if allow_set_operators => self.pick(&[B::And, B::Or, B::Unless]),
             5..=7 => self.pick(&[B::Lss, B::Lte, B::Gtr, B::Gte, B::Eql, B::Neq]),
             _ => self.pick(&[B::Add, B::Sub, B::Mul]),
         }
     }
 
-    fn with_scalar(&mut self, depth: usize) -> Expr {
+    fn vector_scalar_binary(&mut self, depth: usize) -> Expr {
         let op = self.operator(false);
         let return_bool = op.is_comparison() && self.chance(0.4);
         let vector = self.operand(depth, Self::vector);
@@ -247,7 +247,7 @@ impl<'a> Grammar<'a> {
         binary(op, lhs, rhs, return_bool, None)
     }
 
-    fn with_vector(&mut self, depth: usize) -> Expr {
+    fn vector_vector_binary(&mut self, depth: usize) -> Expr {
         let op = self.operator(true);
         let return_bool = op.is_comparison() && self.chance(0.4);
         let (lhs, rhs) = (self.operand(depth, Self::vector), self.operand(depth, Self::vector));
@@ -255,8 +255,8 @@ impl<'a> Grammar<'a> {
         binary(op, lhs, rhs, return_bool, Some(matching))
     }
 
-    fn matching(&mut self, op: BinaryOp) -> Matching {
-        let mut matching = Matching {
+    fn matching(&mut self, op: BinaryOp) -> VectorMatching {
+        let mut matching = VectorMatching {
             card: if op.is_set() { Cardinality::ManyToMany } else { Cardinality::OneToOne },
             on: false,
             labels: Vec::new(),
@@ -271,8 +271,8 @@ impl<'a> Grammar<'a> {
                 matching.card = self.pick(&[Cardinality::ManyToOne, Cardinality::OneToMany]);
                 if self.chance(0.4) {
                     matching.include = self.label_names();
-                    let taken = matching.labels.clone();
-                    matching.include.retain(|label| !matching.on || !taken.contains(label));
+                    let matching_labels = matching.labels.clone();
+                    matching.include.retain(|label| !matching.on || !matching_labels.contains(label));
                 }
             }
         }
@@ -281,10 +281,10 @@ impl<'a> Grammar<'a> {
 
     fn label_names(&mut self) -> Vec<String> {
         let mut names = Vec::new();
-        for (name, likelihood) in
+        for (name, probability) in
             [("a", 0.5), ("b", 0.4), ("c", 0.1), ("le", 0.15), ("__name__", 0.08), ("no", 0.05)]
         {
-            if self.chance(likelihood) {
+            if self.chance(probability) {
                 names.push(name.to_owned());
             }
         }
@@ -318,28 +318,28 @@ impl<'a> Grammar<'a> {
             _ => None,
         };
         let grouping = Grouping { without: self.chance(0.3), labels: self.label_names() };
-        let param = match self.wrong(depth) {
-            Some(wrong) if param.is_some() => Some(wrong),
+        let param = match self.maybe_random_type(depth) {
+            Some(replacement) if param.is_some() => Some(replacement),
             _ => param,
         };
         let expr = self.vector(depth);
         node(ExprKind::Aggregate(Box::new(Aggregate { op, param, expr, grouping })))
     }
 
-    fn window(&mut self, depth: usize) -> Expr {
+    fn range_function_call(&mut self, depth: usize) -> Expr {
         match self.rng.random_range(0..10) {
             0 => self.call(Function::QuantileOverTime, |g| vec![g.scalar(depth.min(1)), g.matrix(depth)]),
             1 => self.call(Function::PredictLinear, |g| vec![g.matrix(depth), number(600.0)]),
             _ => {
-                let func = self.pick(&WINDOWS);
+                let func = self.pick(&RANGE_FUNCTIONS);
                 self.call(func, |g| vec![g.matrix(depth)])
             }
         }
     }
 
-    fn other_call(&mut self, depth: usize) -> Expr {
+    fn special_function_call(&mut self, depth: usize) -> Expr {
         use Function as F;
-        let text = |text: &str| node(ExprKind::String(text.to_owned()));
+        let string_literal = |string_literal: &str| node(ExprKind::String(string_literal.to_owned()));
         match self.rng.random_range(0..10) {
             0 => self.call(F::Clamp, |g| vec![g.vector(depth), g.scalar(0), g.scalar(0)]),
             1 => {
@@ -352,27 +352,41 @@ impl<'a> Grammar<'a> {
             }),
             3 => self.call(F::Vector, |g| vec![g.scalar(depth)]),
             4 | 5 => {
-                let (from, regex) = (
+                let (source_label, regex) = (
                     self.pick(&["a", "b", "le", "__name__", "no"]),
                     self.pick(&["(.*)", "x|y", "([a-z])(.*)", "", "(?P<n>.+)"]),
                 );
-                let (to, template) = (
+                let (target_label, template) = (
                     self.pick(&["a", "c", "new", "__name__"]),
                     self.pick(&["$1", "${1}_", "$n-$2", "", "$$x"]),
                 );
                 self.call(F::LabelReplace, |g| {
-                    vec![g.vector(depth), text(to), text(template), text(from), text(regex)]
+                    vec![
+                        g.vector(depth),
+                        string_literal(target_label),
+                        string_literal(template),
+                        string_literal(source_label),
+                        string_literal(regex),
+                    ]
                 })
             }
             6 => {
-                let to = self.pick(&["a", "new", "__name__"]);
-                self.call(F::LabelJoin, |g| vec![g.vector(depth), text(to), text("-"), text("a"), text("b")])
+                let target_label = self.pick(&["a", "new", "__name__"]);
+                self.call(F::LabelJoin, |g| {
+                    vec![
+                        g.vector(depth),
+                        string_literal(target_label),
+                        string_literal("-"),
+                        string_literal("a"),
+                        string_literal("b"),
+                    ]
+                })
             }
             7 if self.chance(0.4) => {
                 self.call(F::HistogramFraction, |g| vec![g.scalar(0), g.scalar(0), g.vector(depth)])
             }
             7..=8 => {
-                let inner = self.buckets();
+                let inner = self.classic_buckets();
                 self.call(F::HistogramQuantile, |g| vec![g.scalar(0), inner])
             }
             _ => self.call(F::HistogramQuantile, |g| vec![g.scalar(0), g.vector(depth)]),
@@ -380,7 +394,7 @@ impl<'a> Grammar<'a> {
     }
 
     /// Generates a typical bucket argument for `histogram_quantile`.
-    fn buckets(&mut self) -> Expr {
+    fn classic_buckets(&mut self) -> Expr {
         let selector = VectorSelector {
             name: "h_bucket".to_owned(),
             matchers: vec![Matcher::equal("__name__", "h_bucket")],
@@ -402,17 +416,17 @@ impl<'a> Grammar<'a> {
     }
 
     fn matrix(&mut self, depth: usize) -> Expr {
-        if let Some(wrong) = self.wrong(depth) {
-            return wrong;
+        if let Some(replacement) = self.maybe_random_type(depth) {
+            return replacement;
         }
-        if depth == 0 || self.windows > 0 || self.chance(0.7) {
+        if depth == 0 || self.subquery_depth > 0 || self.chance(0.7) {
             let selector = self.selector();
             let range = self.range();
             return node(ExprKind::MatrixSelector(MatrixSelector { selector, range }));
         }
-        self.windows += 1;
+        self.subquery_depth += 1;
         let inner = self.vector(depth - 1);
-        self.windows -= 1;
+        self.subquery_depth -= 1;
         let expr = match inner.kind {
             ExprKind::Binary(_) | ExprKind::Unary(..) => node(ExprKind::Paren(Box::new(inner))),
             _ => inner,
@@ -423,7 +437,7 @@ impl<'a> Grammar<'a> {
             false => Some(Duration::Constant(self.pick(&[5, 15, 30, 60, 77]) * 1000)),
         };
         let (offset, at) = self.time_modifiers();
-        let range = Duration::Constant(seconds * 1000 + ODD_MS);
+        let range = Duration::Constant(seconds * 1000 + SUBQUERY_RANGE_EXTRA_MS);
         node(ExprKind::Subquery(Box::new(Subquery { expr, range, step, offset, at })))
     }
 
@@ -439,7 +453,7 @@ impl<'a> Grammar<'a> {
         let at = match self.rng.random_range(0..40) {
             0 => Some(AtModifier::Start),
             1 => Some(AtModifier::End),
-            2 => Some(AtModifier::Time((START_S + self.rng.random_range(0..SPAN_S)) * 1000)),
+            2 => Some(AtModifier::Time((START_S + self.rng.random_range(0..DURATION_S)) * 1000)),
             _ => None,
         };
         (Duration::Constant(offset), at)
@@ -462,8 +476,8 @@ impl<'a> Grammar<'a> {
             let pattern = self.pick(&["g.*", "g0|c0_total", "[a-z]0.*", "g1"]);
             matchers.extend(Matcher::new("__name__", MatchOp::Regex, pattern).ok());
         }
-        for (label, likelihood) in [("a", 0.25), ("b", 0.2), ("c", 0.08), ("le", 0.05), ("no", 0.03)] {
-            if self.chance(likelihood) {
+        for (label, probability) in [("a", 0.25), ("b", 0.2), ("c", 0.08), ("le", 0.05), ("no", 0.03)] {
+            if self.chance(probability) {
                 let op = self.pick(&[MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex]);
                 let value = match op {
                     MatchOp::Equal | MatchOp::NotEqual => self.pick(&["x", "y", "1", "", "ü", "+Inf"]),
@@ -480,6 +494,6 @@ impl<'a> Grammar<'a> {
     }
 }
 
-fn binary(op: BinaryOp, lhs: Expr, rhs: Expr, return_bool: bool, matching: Option<Matching>) -> Expr {
+fn binary(op: BinaryOp, lhs: Expr, rhs: Expr, return_bool: bool, matching: Option<VectorMatching>) -> Expr {
     node(ExprKind::Binary(Box::new(Binary { op, lhs, rhs, return_bool, matching })))
 }

@@ -7,25 +7,26 @@ mod values;
 use tricord_promql::ast::{Aggregate, AggregateOp, BinaryOp, Call, Expr, ExprKind};
 use tricord_promql::functions::Function;
 
-use super::compare::Point;
-use super::query_case::{Asked, Mismatch, may_be_native};
+use super::compare::PointValue;
+use super::query_case::{PointMismatch, QueryCase, may_return_histograms};
 
 /// A change between the two Prometheus versions, or a deliberate deviation of Tricord.
-pub(super) struct Known {
+pub(super) struct KnownDifference {
     pub(super) name: &'static str,
     /// The Prometheus release that introduced the change, or `no release` for a deviation.
     pub(super) since: &'static str,
     /// The upstream pull request or commit, and a summary.
     pub(super) note: &'static str,
     /// Whether this change can cause the difference in a query case.
-    explains: fn(&Asked<'_>) -> bool,
+    explains: fn(&QueryCase<'_>) -> bool,
 }
 
 /// All known differences that random queries can trigger.
-const KNOWN: [&[Known]; 3] = [syntax::SYNTAX, values::VALUES, native::NATIVE];
+const KNOWN_DIFFERENCES: [&[KnownDifference]; 3] =
+    [syntax::SYNTAX_DIFFERENCES, values::VALUE_DIFFERENCES, native::NATIVE_HISTOGRAM_DIFFERENCES];
 
 /// Functions that Go implements in its own math library, whose last digit may differ from Rust's.
-const IN_ANOTHER_LIBRARY: [Function; 16] = [
+const MATH_LIBRARY_FUNCTIONS: [Function; 16] = [
     Function::Acos,
     Function::Acosh,
     Function::Asin,
@@ -45,7 +46,7 @@ const IN_ANOTHER_LIBRARY: [Function; 16] = [
 ];
 
 /// Trigonometric and date functions. They amplify a last-digit difference in a large argument.
-const PERIODIC: [Function; 11] = [
+const PERIODIC_FUNCTIONS: [Function; 11] = [
     Function::Sin,
     Function::Cos,
     Function::Tan,
@@ -60,18 +61,18 @@ const PERIODIC: [Function; 11] = [
 ];
 
 /// Whether an expression uses a function or operator from Go's math library.
-fn is_of_another_library(expr: &Expr) -> bool {
+fn uses_math_library(expr: &Expr) -> bool {
     let mut found = false;
-    expr.walk(&mut |part| {
-        found |= is_call(&part.kind, &IN_ANOTHER_LIBRARY, |_| true)
-            || matches!(&part.kind, ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Pow | BinaryOp::Atan2));
+    expr.walk(&mut |node| {
+        found |= is_call(&node.kind, &MATH_LIBRARY_FUNCTIONS, |_| true)
+            || matches!(&node.kind, ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Pow | BinaryOp::Atan2));
     });
     found
 }
 
 /// Whether a node calls one of `functions` with an argument that satisfies `arg_matches`.
-fn is_call(kind: &ExprKind, functions: &[Function], of: impl Fn(&Expr) -> bool) -> bool {
-    matches!(kind, ExprKind::Call(Call { func, args }) if functions.contains(func) && args.iter().any(of))
+fn is_call(kind: &ExprKind, functions: &[Function], arg_matches: impl Fn(&Expr) -> bool) -> bool {
+    matches!(kind, ExprKind::Call(Call { func, args }) if functions.contains(func) && args.iter().any(arg_matches))
 }
 
 fn is_count_values(kind: &ExprKind) -> bool {
@@ -80,16 +81,16 @@ fn is_count_values(kind: &ExprKind) -> bool {
 
 /// Whether an aggregation handles native histograms differently since 2.42. All do except `sum`, `count` and
 /// `group`.
-fn is_of_values(aggregate: &Aggregate) -> bool {
+fn has_changed_histogram_handling(aggregate: &Aggregate) -> bool {
     !matches!(aggregate.op, AggregateOp::Sum | AggregateOp::Count | AggregateOp::Group)
 }
 
 /// Whether a node is a float-only function or operator whose input may contain native histograms.
-fn is_for_floats(kind: &ExprKind) -> bool {
+fn is_float_operation_on_histograms(kind: &ExprKind) -> bool {
     use Function as F;
     match kind {
         ExprKind::Call(call) => {
-            let reads_all = matches!(
+            let supports_histograms = matches!(
                 call.func,
                 F::Rate
                     | F::Increase
@@ -106,20 +107,23 @@ fn is_for_floats(kind: &ExprKind) -> bool {
                     | F::PresentOverTime
                     | F::Timestamp
             );
-            !reads_all && call.args.iter().any(may_be_native)
+            !supports_histograms && call.args.iter().any(may_return_histograms)
         }
         ExprKind::Binary(binary) => {
-            !binary.op.is_set() && (may_be_native(&binary.lhs) || may_be_native(&binary.rhs))
+            !binary.op.is_set() && (may_return_histograms(&binary.lhs) || may_return_histograms(&binary.rhs))
         }
         _ => false,
     }
 }
 
-fn is_of_histograms(mismatch: &Mismatch<'_>) -> bool {
-    matches!((mismatch.ours, mismatch.theirs), (Some(Point::Histogram(_)), Some(Point::Histogram(_))))
+fn are_both_histograms(mismatch: &PointMismatch<'_>) -> bool {
+    matches!(
+        (mismatch.ours, mismatch.theirs),
+        (Some(PointValue::Histogram(_)), Some(PointValue::Histogram(_)))
+    )
 }
 
 /// Returns the first known difference that explains why the responses differ.
-pub(super) fn explanation(asked: &Asked<'_>) -> Option<&'static Known> {
-    KNOWN.into_iter().flatten().find(|known| (known.explains)(asked))
+pub(super) fn find_known_difference(case: &QueryCase<'_>) -> Option<&'static KnownDifference> {
+    KNOWN_DIFFERENCES.into_iter().flatten().find(|known| (known.explains)(case))
 }

@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 /// Tokens that a mutation can insert.
-const PIECES: [&str; 44] = [
+const EXTRA_TOKENS: [&str; 44] = [
     "(",
     ")",
     "{",
@@ -53,38 +53,38 @@ const PIECES: [&str; 44] = [
 ];
 
 /// Applies one to three mutations, each of which removes, duplicates, swaps, inserts or replaces a token.
-pub(super) fn mutated(rng: &mut StdRng, text: &str) -> String {
-    let mut tokens = tokens(text);
+pub(super) fn mutate_query(rng: &mut StdRng, text: &str) -> String {
+    let mut tokens = tokenize(text);
     for _ in 0..rng.random_range(1..=3) {
         if tokens.is_empty() {
             break;
         }
-        let at = rng.random_range(0..tokens.len());
+        let index = rng.random_range(0..tokens.len());
         match rng.random_range(0..5) {
-            0 => drop(tokens.remove(at)),
-            1 => tokens.insert(at, tokens[at].clone()),
+            0 => drop(tokens.remove(index)),
+            1 => tokens.insert(index, tokens[index].clone()),
             2 => {
-                let other = rng.random_range(0..tokens.len());
-                tokens.swap(at, other);
+                let other_index = rng.random_range(0..tokens.len());
+                tokens.swap(index, other_index);
             }
-            3 => tokens.insert(at, piece_of(rng)),
-            _ => tokens[at] = piece_of(rng),
+            3 => tokens.insert(index, random_token(rng)),
+            _ => tokens[index] = random_token(rng),
         }
     }
     tokens.concat()
 }
 
-fn piece_of(rng: &mut StdRng) -> String {
-    PIECES.choose(rng).map_or(String::new(), |piece| (*piece).to_owned())
+fn random_token(rng: &mut StdRng) -> String {
+    EXTRA_TOKENS.choose(rng).map_or(String::new(), |token| (*token).to_owned())
 }
 
 /// Splits `text` into words, numbers and single characters. Concatenating the tokens restores `text`.
-fn tokens(text: &str) -> Vec<String> {
+fn tokenize(text: &str) -> Vec<String> {
     let mut tokens: Vec<String> = Vec::new();
-    let word = |c: char| c.is_alphanumeric() || c == '_' || c == '.';
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_' || c == '.';
     for c in text.chars() {
         match tokens.last_mut() {
-            Some(last) if word(c) && last.chars().all(word) => last.push(c),
+            Some(last) if is_word_char(c) && last.chars().all(is_word_char) => last.push(c),
             _ => tokens.push(c.to_string()),
         }
     }

@@ -8,44 +8,44 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_testkit::Client;
+use tricord_testkit::TestClient;
 
-use super::compare::{Answer, difference};
-use super::data::{DataSet, SPAN_S, START_S};
-use super::grammar::Grammar;
-use super::known_differences::{Known, explanation};
-use super::mutate::mutated;
-use super::query_case::Asked;
-use super::servers::{Sides, When};
-use super::shrink::{simpler, smaller};
+use super::compare::{QueryOutcome, describe_difference};
+use super::data::{DURATION_S, DataSet, START_S};
+use super::grammar::ExprGenerator;
+use super::known_differences::{KnownDifference, find_known_difference};
+use super::mutate::mutate_query;
+use super::query_case::QueryCase;
+use super::servers::{EvalTime, ServerPair};
+use super::shrink::{simpler_exprs, smaller_data_sets};
 
 /// Maximum number of candidate queries and data sets to try when shrinking one difference.
-const MOST_QUESTIONS: usize = 600;
-const MOST_DATA_SETS: usize = 60;
+const MAX_SHRINK_QUERIES: usize = 600;
+const MAX_SHRINK_DATA_SETS: usize = 60;
 
 /// Further differences are reported without shrinking.
-const MOST_SHRUNK: usize = 25;
+const MAX_SHRUNK_DIFFERENCES: usize = 25;
 
 /// The result of a differential run.
 #[derive(Default)]
-pub(super) struct Report {
-    pub(super) asked: usize,
-    pub(super) answered: usize,
+pub(super) struct DifferentialReport {
+    pub(super) total: usize,
+    pub(super) succeeded: usize,
     /// Number of results with at least one point.
     pub(super) with_points: usize,
     /// Number of occurrences of each known difference, by name.
-    pub(super) explained: BTreeMap<&'static str, (usize, &'static Known)>,
+    pub(super) explained: BTreeMap<&'static str, (usize, &'static KnownDifference)>,
     /// Descriptions of the unexplained differences.
     pub(super) differences: Vec<String>,
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for DifferentialReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} questions, {} answered, {} with points, {} differences explained by the version, {} not",
-            self.asked,
-            self.answered,
+            "{} queries, {} succeeded, {} with points, {} known differences, {} unexplained",
+            self.total,
+            self.succeeded,
             self.with_points,
             self.explained.values().map(|(count, _)| count).sum::<usize>(),
             self.differences.len()
@@ -54,7 +54,7 @@ impl fmt::Display for Report {
             writeln!(f, "  {count} times {name} ({}): {}", known.since, known.note)?;
         }
         for difference in &self.differences {
-            writeln!(f, "different: {difference}")?;
+            writeln!(f, "difference: {difference}")?;
         }
         Ok(())
     }
@@ -62,37 +62,41 @@ impl fmt::Display for Report {
 
 /// A query with its syntax tree, if it parses, and its evaluation time.
 #[derive(Clone)]
-struct Question {
+struct TestQuery {
     text: String,
     expr: Option<Expr>,
-    when: When,
+    time: EvalTime,
 }
 
-impl Question {
-    fn new(text: String, when: When) -> Self {
+impl TestQuery {
+    fn new(text: String, time: EvalTime) -> Self {
         let expr = parse(&text, &ParserOptions::default()).ok();
-        Self { text, expr, when }
+        Self { text, expr, time }
     }
 }
 
 /// Generates `queries_per_seed` expressions for each seed, and runs each as an instant query and as a range
 /// query.
-pub(super) async fn run(tricord: &Client, seeds: &[u64], queries: usize) -> Result<Report> {
-    let mut report = Report::default();
+pub(super) async fn run(
+    tricord: &TestClient,
+    seeds: &[u64],
+    queries_per_seed: usize,
+) -> Result<DifferentialReport> {
+    let mut report = DifferentialReport::default();
     for seed in seeds {
         let mut rng = StdRng::seed_from_u64(*seed);
         let data = DataSet::random(&mut rng);
-        let sides = Sides::start(tricord, &format!("seed-{seed}"), &data).await?;
-        for _ in 0..queries {
-            let text = query(&mut rng);
-            for when in [at(&mut rng), over(&mut rng)] {
-                let question = Question::new(text.clone(), when);
-                if let Some(why) = check(&sides, &question, &mut report).await? {
-                    let shown = match report.differences.len() < MOST_SHRUNK {
-                        true => shrunk(tricord, &sides, &data, question, why).await?,
-                        false => format!("{} {:?}: {why}", question.text, question.when),
+        let servers = ServerPair::start(tricord, &format!("seed-{seed}"), &data).await?;
+        for _ in 0..queries_per_seed {
+            let text = random_query(&mut rng);
+            for time in [random_instant(&mut rng), random_range(&mut rng)] {
+                let query = TestQuery::new(text.clone(), time);
+                if let Some(reason) = compare_and_record(&servers, &query, &mut report).await? {
+                    let description = match report.differences.len() < MAX_SHRUNK_DIFFERENCES {
+                        true => shrink_difference(tricord, &servers, &data, query, reason).await?,
+                        false => format!("{} {:?}: {reason}", query.text, query.time),
                     };
-                    report.differences.push(format!("seed {seed}: {shown}"));
+                    report.differences.push(format!("seed {seed}: {description}"));
                 }
             }
         }
@@ -101,95 +105,103 @@ pub(super) async fn run(tricord: &Client, seeds: &[u64], queries: usize) -> Resu
 }
 
 /// Of 12 queries, one may have type errors and one is mutated on average. The rest are valid.
-fn query(rng: &mut StdRng) -> String {
+fn random_query(rng: &mut StdRng) -> String {
     let kind = rng.random_range(0..12);
-    let ill_typed = if kind == 0 { 0.15 } else { 0.0 };
-    let text = Grammar::new(rng, ill_typed).query().to_string();
-    if kind == 1 { mutated(rng, &text) } else { text }
+    let type_error_probability = if kind == 0 { 0.15 } else { 0.0 };
+    let text = ExprGenerator::new(rng, type_error_probability).query().to_string();
+    if kind == 1 { mutate_query(rng, &text) } else { text }
 }
 
-fn at(rng: &mut StdRng) -> When {
-    When::At(START_S + rng.random_range(-60..SPAN_S + 360))
+fn random_instant(rng: &mut StdRng) -> EvalTime {
+    EvalTime::Instant(START_S + rng.random_range(-60..DURATION_S + 360))
 }
 
-fn over(rng: &mut StdRng) -> When {
-    let start_s = START_S + rng.random_range(-120..SPAN_S);
+fn random_range(rng: &mut StdRng) -> EvalTime {
+    let start_s = START_S + rng.random_range(-120..DURATION_S);
     let step_s = [1, 7, 15, 60, 77][rng.random_range(0..5)];
-    When::Over { start_s, end_s: start_s + step_s * rng.random_range(0..30), step_s }
+    EvalTime::Range { start_s, end_s: start_s + step_s * rng.random_range(0..30), step_s }
 }
 
 /// Runs a query on both servers and updates the report. Returns the difference, unless it is a known one.
-async fn check(sides: &Sides, question: &Question, report: &mut Report) -> Result<Option<String>> {
-    let (ours, theirs) = sides.ask(&question.text, question.when).await?;
-    report.asked += 1;
-    if let Answer::Series(_, series) = &ours {
-        report.answered += 1;
+async fn compare_and_record(
+    servers: &ServerPair,
+    query: &TestQuery,
+    report: &mut DifferentialReport,
+) -> Result<Option<String>> {
+    let (ours, theirs) = servers.query_both(&query.text, query.time).await?;
+    report.total += 1;
+    if let QueryOutcome::Series(_, series) = &ours {
+        report.succeeded += 1;
         report.with_points += usize::from(!series.is_empty());
     }
-    let Some(why) = difference(question.expr.as_ref(), &ours, &theirs) else { return Ok(None) };
-    match explained(question, &ours, &theirs) {
+    let Some(reason) = describe_difference(query.expr.as_ref(), &ours, &theirs) else { return Ok(None) };
+    match classify_difference(query, &ours, &theirs) {
         Some(known) => {
             report.explained.entry(known.name).or_insert((0, known)).0 += 1;
             Ok(None)
         }
-        None => Ok(Some(why)),
+        None => Ok(Some(reason)),
     }
 }
 
-fn explained(question: &Question, ours: &Answer, theirs: &Answer) -> Option<&'static Known> {
-    let (query, when) = (question.text.as_str(), question.when);
-    explanation(&Asked { query, expr: question.expr.as_ref(), when, ours, theirs })
+fn classify_difference(
+    query: &TestQuery,
+    ours: &QueryOutcome,
+    theirs: &QueryOutcome,
+) -> Option<&'static KnownDifference> {
+    let (text, time) = (query.text.as_str(), query.time);
+    find_known_difference(&QueryCase { query: text, expr: query.expr.as_ref(), time, ours, theirs })
 }
 
 /// Runs a shrinking candidate, and returns its difference unless it is a known one.
-async fn unexplained(sides: &Sides, question: &Question) -> Result<Option<String>> {
-    let (ours, theirs) = sides.ask(&question.text, question.when).await?;
-    let why = difference(question.expr.as_ref(), &ours, &theirs);
-    Ok(why.filter(|_| explained(question, &ours, &theirs).is_none()))
+async fn find_unexplained_difference(servers: &ServerPair, query: &TestQuery) -> Result<Option<String>> {
+    let (ours, theirs) = servers.query_both(&query.text, query.time).await?;
+    let reason = describe_difference(query.expr.as_ref(), &ours, &theirs);
+    Ok(reason.filter(|_| classify_difference(query, &ours, &theirs).is_none()))
 }
 
 /// Searches for the smallest query and data set that still show an unexplained difference, and describes
 /// them.
-async fn shrunk(
-    tricord: &Client,
-    sides: &Sides,
+async fn shrink_difference(
+    tricord: &TestClient,
+    servers: &ServerPair,
     data: &DataSet,
-    mut question: Question,
-    mut why: String,
+    mut query: TestQuery,
+    mut reason: String,
 ) -> Result<String> {
-    let original = question.text.clone();
-    let mut left = MOST_QUESTIONS;
+    let original = query.text.clone();
+    let mut attempts_left = MAX_SHRINK_QUERIES;
     'simpler: loop {
-        for candidate in candidates(&question) {
-            if left == 0 {
+        for candidate in simpler_queries(&query) {
+            if attempts_left == 0 {
                 break 'simpler;
             }
-            left -= 1;
-            if let Some(still) = unexplained(sides, &candidate).await? {
-                (question, why) = (candidate, still);
+            attempts_left -= 1;
+            if let Some(new_reason) = find_unexplained_difference(servers, &candidate).await? {
+                (query, reason) = (candidate, new_reason);
                 continue 'simpler;
             }
         }
         break;
     }
     let mut data = data.clone();
-    if question.expr.is_some() {
-        let mut left = MOST_DATA_SETS;
+    if query.expr.is_some() {
+        let mut attempts_left = MAX_SHRINK_DATA_SETS;
         let mut parts = 2;
         'smaller: loop {
-            for candidate in smaller(&data, parts) {
-                if left == 0 {
+            for candidate in smaller_data_sets(&data, parts) {
+                if attempts_left == 0 {
                     break 'smaller;
                 }
-                left -= 1;
+                attempts_left -= 1;
                 let tenant = format!("shrink-{}", rand::random::<u64>());
-                let sides = Sides::start(tricord, &tenant, &candidate).await?;
-                if let Some(still) = unexplained(&sides, &question).await? {
-                    (data, why) = (candidate, still);
+                let servers = ServerPair::start(tricord, &tenant, &candidate).await?;
+                if let Some(new_reason) = find_unexplained_difference(&servers, &query).await? {
+                    (data, reason) = (candidate, new_reason);
                     continue 'smaller;
                 }
             }
-            if parts >= data.samples().max(2) {
+            if parts >= data.sample_count().max(2) {
                 break;
             }
             parts *= 2;
@@ -197,23 +209,23 @@ async fn shrunk(
     } else {
         data = DataSet::default();
     }
-    Ok(format!("{} {:?}\n  {why}\n  (first seen as {original})\n{data}", question.text, question.when))
+    Ok(format!("{} {:?}\n  {reason}\n  (first seen as {original})\n{data}", query.text, query.time))
 }
 
 /// Returns the queries that are one step simpler, with the largest reductions first.
-fn candidates(question: &Question) -> Vec<Question> {
-    let mut all = Vec::new();
-    if let When::Over { start_s, end_s, step_s } = question.when {
+fn simpler_queries(query: &TestQuery) -> Vec<TestQuery> {
+    let mut candidates = Vec::new();
+    if let EvalTime::Range { start_s, end_s, step_s } = query.time {
         let steps = (end_s - start_s) / step_s;
-        all.extend(
-            (0..=steps).map(|i| Question { when: When::At(start_s + i * step_s), ..question.clone() }),
+        candidates.extend(
+            (0..=steps).map(|i| TestQuery { time: EvalTime::Instant(start_s + i * step_s), ..query.clone() }),
         );
     }
-    let known: Vec<String> = match &question.expr {
-        Some(expr) => simpler(expr).iter().map(ToString::to_string).collect(),
+    let simpler_texts: Vec<String> = match &query.expr {
+        Some(expr) => simpler_exprs(expr).iter().map(ToString::to_string).collect(),
         // The query does not parse, so remove substrings instead.
         None => {
-            let chars: Vec<char> = question.text.chars().collect();
+            let chars: Vec<char> = query.text.chars().collect();
             let cut = |from: usize, len: usize| {
                 chars[..from].iter().chain(&chars[(from + len).min(chars.len())..]).collect()
             };
@@ -224,8 +236,8 @@ fn candidates(question: &Question) -> Vec<Question> {
                 .collect()
         }
     };
-    let sound = question.expr.is_some();
-    all.extend(known.into_iter().map(|text| Question::new(text, question.when)));
-    all.retain(|candidate| candidate.expr.is_some() == sound);
-    all
+    let is_valid = query.expr.is_some();
+    candidates.extend(simpler_texts.into_iter().map(|text| TestQuery::new(text, query.time)));
+    candidates.retain(|candidate| candidate.expr.is_some() == is_valid);
+    candidates
 }

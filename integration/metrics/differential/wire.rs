@@ -5,25 +5,29 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
 
-use super::data::{DataSet, Native, Series};
+use super::data::{DataSet, NativeHistogram, TestSeries};
 
 /// Encodes a data set as one Snappy-compressed protobuf request.
-pub(super) fn write_request(data: &DataSet) -> Result<Vec<u8>> {
-    WriteRequest { timeseries: data.0.iter().map(time_series).collect() }.body()
+pub(super) fn encode_write_request(data: &DataSet) -> Result<Vec<u8>> {
+    WriteRequest { timeseries: data.0.iter().map(to_time_series).collect() }.body()
 }
 
-fn time_series(series: &Series) -> TimeSeries {
+fn to_time_series(series: &TestSeries) -> TimeSeries {
     TimeSeries {
         labels: series.labels.iter().map(|(name, value)| Label::new(name, value)).collect(),
         samples: series.floats.iter().map(|(time_ms, value)| Sample::new(*time_ms, *value)).collect(),
         exemplars: Vec::new(),
-        histograms: series.histograms.iter().map(|(timestamp, value)| histogram(*timestamp, value)).collect(),
+        histograms: series
+            .histograms
+            .iter()
+            .map(|(timestamp, value)| to_histogram(*timestamp, value))
+            .collect(),
     }
 }
 
-fn histogram(timestamp: i64, value: &Native) -> Histogram {
-    let (negative_spans, negative_deltas) = buckets(&value.negative);
-    let (positive_spans, positive_deltas) = buckets(&value.positive);
+fn to_histogram(timestamp: i64, value: &NativeHistogram) -> Histogram {
+    let (negative_spans, negative_deltas) = encode_buckets(&value.negative);
+    let (positive_spans, positive_deltas) = encode_buckets(&value.positive);
     Histogram {
         count_int: Some(value.count()),
         sum: Some(value.sum),
@@ -40,16 +44,16 @@ fn histogram(timestamp: i64, value: &Native) -> Histogram {
 }
 
 /// Encodes buckets as spans of adjacent indexes and delta-encoded counts.
-fn buckets(counts: &BTreeMap<i32, u64>) -> (Vec<Span>, Vec<i64>) {
+fn encode_buckets(counts: &BTreeMap<i32, u64>) -> (Vec<Span>, Vec<i64>) {
     let (mut spans, mut deltas) = (Vec::<Span>::new(), Vec::new());
-    let (mut next, mut before) = (0, 0);
+    let (mut next_index, mut previous_count) = (0, 0);
     for (index, count) in counts {
         match spans.last_mut() {
-            Some(span) if *index == next => span.length += 1,
-            _ => spans.push(Span { offset: index - next, length: 1 }),
+            Some(span) if *index == next_index => span.length += 1,
+            _ => spans.push(Span { offset: index - next_index, length: 1 }),
         }
-        deltas.push(*count as i64 - before);
-        (next, before) = (index + 1, *count as i64);
+        deltas.push(*count as i64 - previous_count);
+        (next_index, previous_count) = (index + 1, *count as i64);
     }
     (spans, deltas)
 }

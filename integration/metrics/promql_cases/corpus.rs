@@ -3,66 +3,71 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use tricord_promqltest::{Command, Eval, Load, parse_script};
+use tricord_promqltest::{EvalCommand, LoadCommand, ScriptCommand, parse_script};
 
 /// A directory of `.test` scripts.
-pub(super) struct Folder {
+pub(super) struct ScriptDir {
     /// The name shown in reports.
     pub(super) name: &'static str,
     path: PathBuf,
 }
 
 /// The data loaded at one point of a script, and the `eval` commands that run against it.
-pub(super) struct State {
+pub(super) struct ScriptFixture {
     /// The directory and script name, such as `upstream/functions`.
     pub(super) script: String,
     /// A tenant that only this fixture uses.
     pub(super) tenant: String,
     /// The `load` commands, in the order in which they must be written.
-    pub(super) loads: Vec<Load>,
-    pub(super) evals: Vec<Eval>,
+    pub(super) loads: Vec<LoadCommand>,
+    pub(super) evals: Vec<EvalCommand>,
 }
 
 /// Returns the directory of the project's scripts and, if found, the directory of the upstream scripts:
 /// `PROMQLTEST_DIR`, or `shared/promqltest` in the checkout or one of its ancestors.
-pub(super) fn folders() -> Vec<Folder> {
+pub(super) fn script_dirs() -> Vec<ScriptDir> {
     let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
-    let mut folders = vec![Folder { name: "own", path: root.join("integration/cases") }];
-    let given = std::env::var("PROMQLTEST_DIR").ok().map(PathBuf::from);
-    let beside = || {
-        let mut above = root.ancestors().map(|folder| folder.join("shared/promqltest"));
-        above.find(|folder| folder.join("functions.test").exists())
+    let mut dirs = vec![ScriptDir { name: "own", path: root.join("integration/cases") }];
+    let configured = std::env::var("PROMQLTEST_DIR").ok().map(PathBuf::from);
+    let find_nearby = || {
+        let mut candidates = root.ancestors().map(|dir| dir.join("shared/promqltest"));
+        candidates.find(|dir| dir.join("functions.test").exists())
     };
-    folders.extend(given.or_else(beside).map(|path| Folder { name: "upstream", path }));
-    folders
+    dirs.extend(configured.or_else(find_nearby).map(|path| ScriptDir { name: "upstream", path }));
+    dirs
 }
 
 /// Parses the scripts in a directory into fixtures. A `load` after an `eval` starts a new fixture, which
 /// contains everything loaded since the last `clear`. All fixtures can therefore be written first, flushed
 /// once and queried in any order.
-pub(super) fn states(folder: &Folder) -> Result<Vec<State>> {
-    let entries = std::fs::read_dir(&folder.path).with_context(|| folder.path.display().to_string())?;
+pub(super) fn read_fixtures(dir: &ScriptDir) -> Result<Vec<ScriptFixture>> {
+    let entries = std::fs::read_dir(&dir.path).with_context(|| dir.path.display().to_string())?;
     let mut paths: Vec<PathBuf> = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "test"));
     paths.sort();
-    let mut states = Vec::new();
+    let mut fixtures = Vec::new();
     for path in paths {
         let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path)?;
         let commands = parse_script(&text).with_context(|| path.display().to_string())?;
-        of_script(folder.name, &stem, commands, &mut states);
+        split_into_fixtures(dir.name, &stem, commands, &mut fixtures);
     }
-    Ok(states)
+    Ok(fixtures)
 }
 
-fn of_script(folder: &str, stem: &str, commands: Vec<Command>, states: &mut Vec<State>) {
-    let mut loads: Vec<Load> = Vec::new();
-    let mut evals: Vec<Eval> = Vec::new();
-    let mut finish = |loads: &[Load], evals: &mut Vec<Eval>| {
+fn split_into_fixtures(
+    dir_name: &str,
+    stem: &str,
+    commands: Vec<ScriptCommand>,
+    fixtures: &mut Vec<ScriptFixture>,
+) {
+    let mut loads: Vec<LoadCommand> = Vec::new();
+    let mut evals: Vec<EvalCommand> = Vec::new();
+    let mut finish = |loads: &[LoadCommand], evals: &mut Vec<EvalCommand>| {
         if !evals.is_empty() {
-            states.push(State {
-                script: format!("{folder}/{stem}"),
-                tenant: format!("{folder}-{stem}-{}", states.len()),
+            fixtures.push(ScriptFixture {
+                script: format!("{dir_name}/{stem}"),
+                tenant: format!("{dir_name}-{stem}-{}", fixtures.len()),
                 loads: loads.to_vec(),
                 evals: std::mem::take(evals),
             });
@@ -70,15 +75,15 @@ fn of_script(folder: &str, stem: &str, commands: Vec<Command>, states: &mut Vec<
     };
     for command in commands {
         match command {
-            Command::Clear => {
+            ScriptCommand::Clear => {
                 finish(&loads, &mut evals);
                 loads.clear();
             }
-            Command::Load(load) => {
+            ScriptCommand::Load(load) => {
                 finish(&loads, &mut evals);
                 loads.push(load);
             }
-            Command::Eval(eval) => evals.push(*eval),
+            ScriptCommand::Eval(eval) => evals.push(*eval),
         }
     }
     finish(&loads, &mut evals);

@@ -8,10 +8,10 @@ use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::Code;
-use tricord_testkit::Single;
+use tricord_testkit::SingleProcess;
 
-use super::{BINARY, Caller};
-use crate::traces::apis::{ID, now_ns, write};
+use super::{BINARY, GrpcClient};
+use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
 
 /// Client-side definitions of Jaeger's protobuf messages.
 mod messages {
@@ -19,49 +19,49 @@ mod messages {
     use prost::Message;
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct Nothing {}
+    pub(super) struct EmptyMessage {}
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct GetTraces {
+    pub(super) struct GetTracesRequest {
         #[prost(message, repeated, tag = "1")]
-        pub(super) query: Vec<Id>,
+        pub(super) query: Vec<TraceIdWithRange>,
     }
 
     /// A trace ID. Search results also include the trace's time range.
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Id {
+    pub(super) struct TraceIdWithRange {
         #[prost(bytes = "vec", tag = "1")]
         pub(super) id: Vec<u8>,
         #[prost(message, optional, tag = "2")]
-        pub(super) start: Option<Time>,
+        pub(super) start: Option<ProtoTime>,
         #[prost(message, optional, tag = "3")]
-        pub(super) end: Option<Time>,
+        pub(super) end: Option<ProtoTime>,
     }
 
     /// A protobuf `Timestamp` or `Duration`. Both have the same fields.
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct Time {
+    pub(super) struct ProtoTime {
         #[prost(int64, tag = "1")]
         pub(super) seconds: i64,
         #[prost(int32, tag = "2")]
         pub(super) nanos: i32,
     }
 
-    impl Time {
-        pub(super) fn of(nanos: u64) -> Option<Self> {
+    impl ProtoTime {
+        pub(super) fn from_nanos(nanos: u64) -> Option<Self> {
             let (seconds, nanos) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
             Some(Self { seconds: seconds as i64, nanos: nanos as i32 })
         }
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Find {
+    pub(super) struct FindTracesRequest {
         #[prost(message, optional, tag = "1")]
-        pub(super) query: Option<Query>,
+        pub(super) query: Option<TraceQuery>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Query {
+    pub(super) struct TraceQuery {
         #[prost(string, tag = "1")]
         pub(super) service: String,
         #[prost(string, tag = "2")]
@@ -69,43 +69,43 @@ mod messages {
         #[prost(message, repeated, tag = "3")]
         pub(super) attributes: Vec<KeyValue>,
         #[prost(message, optional, tag = "4")]
-        pub(super) start_min: Option<Time>,
+        pub(super) start_min: Option<ProtoTime>,
         #[prost(message, optional, tag = "5")]
-        pub(super) start_max: Option<Time>,
+        pub(super) start_max: Option<ProtoTime>,
         #[prost(message, optional, tag = "6")]
-        pub(super) duration_min: Option<Time>,
+        pub(super) duration_min: Option<ProtoTime>,
         #[prost(message, optional, tag = "7")]
-        pub(super) duration_max: Option<Time>,
+        pub(super) duration_max: Option<ProtoTime>,
         #[prost(int32, tag = "8")]
         pub(super) depth: i32,
         #[prost(message, optional, tag = "9")]
-        pub(super) filter: Option<Call>,
+        pub(super) filter: Option<FilterCall>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Call {
+    pub(super) struct FilterCall {
         #[prost(string, tag = "1")]
         pub(super) op: String,
         #[prost(message, repeated, tag = "2")]
-        pub(super) args: Vec<Expression>,
+        pub(super) args: Vec<FilterExpression>,
     }
 
     /// A protobuf `oneof`: exactly one field is set.
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Expression {
+    pub(super) struct FilterExpression {
         #[prost(message, optional, tag = "1")]
-        pub(super) attribute: Option<Words>,
+        pub(super) attribute: Option<StringPair>,
         #[prost(message, optional, tag = "2")]
-        pub(super) field: Option<Words>,
+        pub(super) field: Option<StringPair>,
         #[prost(message, optional, tag = "4")]
-        pub(super) constant: Option<Words>,
+        pub(super) constant: Option<StringPair>,
         #[prost(message, optional, tag = "6")]
-        pub(super) call: Option<Call>,
+        pub(super) call: Option<FilterCall>,
     }
 
     /// An attribute or field name with its level, or a constant with its type.
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Words {
+    pub(super) struct StringPair {
         #[prost(string, tag = "1")]
         pub(super) first: String,
         #[prost(string, tag = "2")]
@@ -113,19 +113,19 @@ mod messages {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Ids {
+    pub(super) struct FindTraceIdsResponse {
         #[prost(message, repeated, tag = "1")]
-        pub(super) ids: Vec<Id>,
+        pub(super) ids: Vec<TraceIdWithRange>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Services {
+    pub(super) struct GetServicesResponse {
         #[prost(string, repeated, tag = "1")]
         pub(super) services: Vec<String>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct GetOperations {
+    pub(super) struct GetOperationsRequest {
         #[prost(string, tag = "1")]
         pub(super) service: String,
         #[prost(string, tag = "2")]
@@ -133,7 +133,7 @@ mod messages {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Operations {
+    pub(super) struct GetOperationsResponse {
         #[prost(message, repeated, tag = "1")]
         pub(super) operations: Vec<Operation>,
     }
@@ -147,13 +147,13 @@ mod messages {
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Summaries {
+    pub(super) struct FindTraceSummariesResponse {
         #[prost(message, repeated, tag = "1")]
-        pub(super) summaries: Vec<Summary>,
+        pub(super) summaries: Vec<TraceSummary>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Summary {
+    pub(super) struct TraceSummary {
         #[prost(bytes = "vec", tag = "1")]
         pub(super) id: Vec<u8>,
         #[prost(string, tag = "2")]
@@ -185,21 +185,21 @@ mod messages {
     }
 
     #[derive(Clone, Copy, PartialEq, Message)]
-    pub(super) struct GetDependencies {
+    pub(super) struct GetDependenciesRequest {
         #[prost(message, optional, tag = "1")]
-        pub(super) start: Option<Time>,
+        pub(super) start: Option<ProtoTime>,
         #[prost(message, optional, tag = "2")]
-        pub(super) end: Option<Time>,
+        pub(super) end: Option<ProtoTime>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Dependencies {
+    pub(super) struct GetDependenciesResponse {
         #[prost(message, repeated, tag = "1")]
-        pub(super) dependencies: Vec<Dependency>,
+        pub(super) dependencies: Vec<DependencyLink>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Dependency {
+    pub(super) struct DependencyLink {
         #[prost(string, tag = "1")]
         pub(super) parent: String,
         #[prost(string, tag = "2")]
@@ -211,11 +211,11 @@ mod messages {
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct CapabilitiesResponse {
         #[prost(message, optional, tag = "1")]
-        pub(super) search: Option<Capabilities>,
+        pub(super) search: Option<SearchCapabilities>,
     }
 
     #[derive(Clone, PartialEq, Message)]
-    pub(super) struct Capabilities {
+    pub(super) struct SearchCapabilities {
         #[prost(bool, tag = "1")]
         pub(super) without_service_name: bool,
         #[prost(bool, tag = "2")]
@@ -235,15 +235,15 @@ mod messages {
 
 use messages::*;
 
-const GET: &str = "/jaeger.storage.v2.TraceReader/GetTraces";
-const FIND: &str = "/jaeger.storage.v2.TraceReader/FindTraces";
+const GET_TRACES_PATH: &str = "/jaeger.storage.v2.TraceReader/GetTraces";
+const FIND_TRACES_PATH: &str = "/jaeger.storage.v2.TraceReader/FindTraces";
 
 fn attribute(key: &str, value: &str) -> Result<opentelemetry_proto::tonic::common::v1::KeyValue> {
     Ok(serde_json::from_value(json!({ "key": key, "value": { "stringValue": value } }))?)
 }
 
 /// Returns the trace ID and span IDs of a message, which must contain exactly one trace.
-fn spans(message: &TracesData) -> Result<(Vec<u8>, Vec<Vec<u8>>)> {
+fn trace_and_span_ids(message: &TracesData) -> Result<(Vec<u8>, Vec<Vec<u8>>)> {
     let scopes = message.resource_spans.iter().flat_map(|group| &group.scope_spans);
     let spans: Vec<_> = scopes.flat_map(|group| &group.spans).collect();
     let traces: BTreeSet<&[u8]> = spans.iter().map(|span| span.trace_id.as_slice()).collect();
@@ -252,80 +252,96 @@ fn spans(message: &TracesData) -> Result<(Vec<u8>, Vec<Vec<u8>>)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jaeger_finds_what_it_asks_its_storage_for() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn storage_api_serves_jaeger_queries() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let now_ns = now_ns();
-    write(&tricord.client(), now_ns).await?;
-    let caller = Caller::new(tricord.http(), "default").await?;
-    let id = hex(ID)?;
+    write_test_trace(&tricord.client(), now_ns).await?;
+    let grpc = GrpcClient::new(tricord.http(), "default").await?;
+    let id = decode_hex(TRACE_ID)?;
 
-    let able: Vec<CapabilitiesResponse> =
-        caller.call("/jaeger.storage.v2.Capabilities/GetCapabilities", Nothing {}).await?;
-    let able = able[0].search.clone().context("capabilities")?;
-    ensure!(able.without_service_name && able.same_span_conjunction, "{able:?}");
-    let filter = able.filter.context("filters")?;
-    let all = ["span", "resource", "scope", "event", "link"]
+    let capabilities: Vec<CapabilitiesResponse> =
+        grpc.call("/jaeger.storage.v2.Capabilities/GetCapabilities", EmptyMessage {}).await?;
+    let capabilities = capabilities[0].search.clone().context("no search capabilities")?;
+    ensure!(capabilities.without_service_name && capabilities.same_span_conjunction, "{capabilities:?}");
+    let filter = capabilities.filter.context("no filter capabilities")?;
+    let has_all_levels = ["span", "resource", "scope", "event", "link"]
         .iter()
         .all(|level| filter.levels.contains(&(*level).into()));
-    ensure!(all && filter.operators.contains(&"some".into()), "{filter:?}");
-    let services: Vec<Services> =
-        caller.call("/jaeger.storage.v2.TraceReader/GetServices", Nothing {}).await?;
+    ensure!(has_all_levels && filter.operators.contains(&"some".into()), "{filter:?}");
+    let services: Vec<GetServicesResponse> =
+        grpc.call("/jaeger.storage.v2.TraceReader/GetServices", EmptyMessage {}).await?;
     ensure!(services[0].services == ["shop/cart"], "{services:?}");
     for (kind, expected) in [("", vec!["GET /", "SELECT"]), ("server", vec!["GET /"])] {
-        let asked = GetOperations { service: "shop/cart".into(), kind: kind.into() };
-        let found: Vec<Operations> =
-            caller.call("/jaeger.storage.v2.TraceReader/GetOperations", asked).await?;
+        let request = GetOperationsRequest { service: "shop/cart".into(), kind: kind.into() };
+        let found: Vec<GetOperationsResponse> =
+            grpc.call("/jaeger.storage.v2.TraceReader/GetOperations", request).await?;
         let names: Vec<&str> = found[0].operations.iter().map(|operation| operation.name.as_str()).collect();
         ensure!(names == expected, "{kind}: {found:?}");
         ensure!(found[0].operations[0].kind == "server", "{found:?}");
     }
 
     // Jaeger's query service sets every time field, and uses zero for an unset duration.
-    let query = Query {
+    let query = TraceQuery {
         service: "shop/cart".into(),
-        start_min: Time::of(now_ns - 1_000_000_000),
-        start_max: Time::of(now_ns + 1_000_000_000),
-        duration_min: Time::of(0),
-        duration_max: Time::of(0),
+        start_min: ProtoTime::from_nanos(now_ns - 1_000_000_000),
+        start_max: ProtoTime::from_nanos(now_ns + 1_000_000_000),
+        duration_min: ProtoTime::from_nanos(0),
+        duration_max: ProtoTime::from_nanos(0),
         depth: 20,
-        ..Query::default()
+        ..TraceQuery::default()
     };
-    for (query, found) in [
+    for (query, expected_count) in [
         (query.clone(), 1),
-        (Query { service: String::new(), ..query.clone() }, 1),
-        (Query { attributes: vec![attribute("http.status_code", "503")?], ..query.clone() }, 1),
-        (Query { attributes: vec![attribute("http.status_code", "50")?], ..query.clone() }, 0),
-        (Query { operation: "GET /".into(), duration_min: Time::of(2_000_000), ..query.clone() }, 1),
-        (Query { duration_min: Time::of(2_000_001), ..query.clone() }, 0),
-        (Query { duration_max: Time::of(1_999_999), ..query.clone() }, 0),
-        (Query { start_min: Time::of(now_ns + 1), ..query.clone() }, 0),
-        (filtered(&query, compare("gte", "http.status_code", "500")), 1),
-        (filtered(&query, compare("gt", "http.status_code", "503")), 0),
+        (TraceQuery { service: String::new(), ..query.clone() }, 1),
+        (TraceQuery { attributes: vec![attribute("http.status_code", "503")?], ..query.clone() }, 1),
+        (TraceQuery { attributes: vec![attribute("http.status_code", "50")?], ..query.clone() }, 0),
         (
-            filtered(
+            TraceQuery {
+                operation: "GET /".into(),
+                duration_min: ProtoTime::from_nanos(2_000_000),
+                ..query.clone()
+            },
+            1,
+        ),
+        (TraceQuery { duration_min: ProtoTime::from_nanos(2_000_001), ..query.clone() }, 0),
+        (TraceQuery { duration_max: ProtoTime::from_nanos(1_999_999), ..query.clone() }, 0),
+        (TraceQuery { start_min: ProtoTime::from_nanos(now_ns + 1), ..query.clone() }, 0),
+        (with_filter(&query, compare("gte", "http.status_code", "500")), 1),
+        (with_filter(&query, compare("gt", "http.status_code", "503")), 0),
+        (
+            with_filter(
                 &query,
-                both(compare("eq", "retried", "true"), compare("eq", "service.name", "shop/cart")),
+                and(compare("eq", "retried", "true"), compare("eq", "service.name", "shop/cart")),
             ),
             1,
         ),
         // The two conditions match different spans.
-        (filtered(&query, both(compare("eq", "retried", "true"), is_failed())), 0),
-        (filtered(&query, is_failed()), 1),
+        (with_filter(&query, and(compare("eq", "retried", "true"), error_status_filter())), 0),
+        (with_filter(&query, error_status_filter()), 1),
     ] {
-        let traces: Vec<TracesData> = caller.call(FIND, Find { query: Some(query.clone()) }).await?;
-        ensure!(traces.len() == found, "{query:?}: {traces:?}");
-        let ids: Vec<Ids> = caller
-            .call("/jaeger.storage.v2.TraceReader/FindTraceIDs", Find { query: Some(query.clone()) })
+        let traces: Vec<TracesData> =
+            grpc.call(FIND_TRACES_PATH, FindTracesRequest { query: Some(query.clone()) }).await?;
+        ensure!(traces.len() == expected_count, "{query:?}: {traces:?}");
+        let ids: Vec<FindTraceIdsResponse> = grpc
+            .call(
+                "/jaeger.storage.v2.TraceReader/FindTraceIDs",
+                FindTracesRequest { query: Some(query.clone()) },
+            )
             .await?;
-        ensure!(ids.len() == 1 && ids[0].ids.len() == found, "{query:?}: {ids:?}");
-        for one in &ids[0].ids {
-            let expected = Id { id: id.clone(), start: Time::of(now_ns), end: Time::of(now_ns + 2_000_000) };
-            ensure!(*one == expected, "{one:?}");
+        ensure!(ids.len() == 1 && ids[0].ids.len() == expected_count, "{query:?}: {ids:?}");
+        for entry in &ids[0].ids {
+            let expected = TraceIdWithRange {
+                id: id.clone(),
+                start: ProtoTime::from_nanos(now_ns),
+                end: ProtoTime::from_nanos(now_ns + 2_000_000),
+            };
+            ensure!(*entry == expected, "{entry:?}");
         }
     }
     let path = "/jaeger.storage.v2.TraceReader/FindTraceSummaries";
-    let found: Vec<Summaries> = caller.call(path, Find { query: Some(query.clone()) }).await?;
-    let expected = Summary {
+    let found: Vec<FindTraceSummariesResponse> =
+        grpc.call(path, FindTracesRequest { query: Some(query.clone()) }).await?;
+    let expected = TraceSummary {
         id: id.clone(),
         root_service: "shop/cart".into(),
         root_operation: "GET /".into(),
@@ -336,51 +352,56 @@ async fn a_jaeger_finds_what_it_asks_its_storage_for() -> Result<()> {
         orphans: 1,
         services: vec![ServiceSummary { name: "shop/cart".into(), spans: 2, errors: 1 }],
     };
-    ensure!(found == [Summaries { summaries: vec![expected] }], "{found:?}");
+    ensure!(found == [FindTraceSummariesResponse { summaries: vec![expected] }], "{found:?}");
 
-    let stranger = Caller::new(tricord.http(), "another").await?;
-    let theirs: Vec<TracesData> = stranger.call(FIND, Find { query: Some(query.clone()) }).await?;
-    ensure!(theirs.is_empty(), "another tenant sees {theirs:?}");
-    let many = Find { query: Some(Query { depth: 1_000_000, ..query }) };
-    let error = caller.call::<_, TracesData>(FIND, many).await.err().context("it is taken")?;
+    let other_tenant = GrpcClient::new(tricord.http(), "another").await?;
+    let other_traces: Vec<TracesData> =
+        other_tenant.call(FIND_TRACES_PATH, FindTracesRequest { query: Some(query.clone()) }).await?;
+    ensure!(other_traces.is_empty(), "another tenant sees {other_traces:?}");
+    let too_deep = FindTracesRequest { query: Some(TraceQuery { depth: 1_000_000, ..query }) };
+    let error = grpc
+        .call::<_, TracesData>(FIND_TRACES_PATH, too_deep)
+        .await
+        .err()
+        .context("an excessive search depth was accepted")?;
     ensure!(error.code() == Code::InvalidArgument && error.message().contains("search_depth"), "{error:?}");
     Ok(())
 }
 
 /// Returns `query` with a structured filter instead of the service name.
-fn filtered(query: &Query, filter: Call) -> Query {
-    Query { service: String::new(), filter: Some(filter), ..query.clone() }
+fn with_filter(query: &TraceQuery, filter: FilterCall) -> TraceQuery {
+    TraceQuery { service: String::new(), filter: Some(filter), ..query.clone() }
 }
 
-fn words(first: &str, second: &str) -> Option<Words> {
-    Some(Words { first: first.to_owned(), second: second.to_owned() })
+fn string_pair(first: &str, second: &str) -> Option<StringPair> {
+    Some(StringPair { first: first.to_owned(), second: second.to_owned() })
 }
 
-fn compare(op: &str, attribute: &str, value: &str) -> Call {
-    let attribute = Expression { attribute: words(attribute, ""), ..Expression::default() };
-    let constant = Expression { constant: words(value, ""), ..Expression::default() };
-    Call { op: op.to_owned(), args: vec![attribute, constant] }
+fn compare(op: &str, attribute: &str, value: &str) -> FilterCall {
+    let attribute = FilterExpression { attribute: string_pair(attribute, ""), ..FilterExpression::default() };
+    let constant = FilterExpression { constant: string_pair(value, ""), ..FilterExpression::default() };
+    FilterCall { op: op.to_owned(), args: vec![attribute, constant] }
 }
 
-fn is_failed() -> Call {
-    let field = Expression { field: words("status", "span"), ..Expression::default() };
-    let constant = Expression { constant: words("error", ""), ..Expression::default() };
-    Call { op: "eq".to_owned(), args: vec![field, constant] }
+fn error_status_filter() -> FilterCall {
+    let field = FilterExpression { field: string_pair("status", "span"), ..FilterExpression::default() };
+    let constant = FilterExpression { constant: string_pair("error", ""), ..FilterExpression::default() };
+    FilterCall { op: "eq".to_owned(), args: vec![field, constant] }
 }
 
-fn both(one: Call, other: Call) -> Call {
-    let call = |call| Expression { call: Some(call), ..Expression::default() };
-    Call { op: "and".to_owned(), args: vec![call(one), call(other)] }
+fn and(left: FilterCall, right: FilterCall) -> FilterCall {
+    let call = |call| FilterExpression { call: Some(call), ..FilterExpression::default() };
+    FilterCall { op: "and".to_owned(), args: vec![call(left), call(right)] }
 }
 
-fn hex(text: &str) -> Result<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16);
+fn decode_hex(text: &str) -> Result<Vec<u8>> {
+    let byte = |offset: usize| u8::from_str_radix(&text[offset..offset + 2], 16);
     Ok((0..text.len()).step_by(2).map(byte).collect::<Result<_, _>>()?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_traces_come_in_messages_that_follow_each_other() -> Result<()> {
-    let tricord = Single::start(BINARY).await?;
+async fn large_trace_is_split_into_consecutive_messages() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
     let (client, now_ns) = (tricord.client(), now_ns());
     // Three traces. The middle one has a root span and 60 children of 100 kB each in another service; the
     // other two have one small span.
@@ -398,35 +419,47 @@ async fn large_traces_come_in_messages_that_follow_each_other() -> Result<()> {
         json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
     };
     let shop = vec![span(1, 0, 0, 1), span(2, 0, 0, 1), span(3, 0, 0, 1)];
-    let stock = (1..=60).map(|at| span(2, at, 1, 100_000)).collect();
+    let stock = (1..=60).map(|index| span(2, index, 1, 100_000)).collect();
     let body = json!({ "resourceSpans": [group("shop", shop), group("stock", stock)] }).to_string();
     client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
 
-    let caller = Caller::new(tricord.http(), "default").await?;
-    let found: Vec<TracesData> = caller.call(FIND, Find::default()).await?;
-    let one = |id: u8| Id { id: [[0; 15].as_slice(), &[id]].concat(), start: None, end: None };
-    let asked = GetTraces { query: vec![one(1), one(9), one(2), one(3)] };
-    let got: Vec<TracesData> = caller.call(GET, asked).await?;
-    for messages in [found, got] {
-        let spans = messages.iter().map(spans).collect::<Result<Vec<_>>>()?;
+    let grpc = GrpcClient::new(tricord.http(), "default").await?;
+    let found: Vec<TracesData> = grpc.call(FIND_TRACES_PATH, FindTracesRequest::default()).await?;
+    let lookup =
+        |id: u8| TraceIdWithRange { id: [[0; 15].as_slice(), &[id]].concat(), start: None, end: None };
+    let request = GetTracesRequest { query: vec![lookup(1), lookup(9), lookup(2), lookup(3)] };
+    let fetched: Vec<TracesData> = grpc.call(GET_TRACES_PATH, request).await?;
+    for messages in [found, fetched] {
+        let spans = messages.iter().map(trace_and_span_ids).collect::<Result<Vec<_>>>()?;
         ensure!(spans.iter().all(|(_, spans)| !spans.is_empty()), "a message is empty");
-        ensure!(messages.iter().all(|message| message.encoded_len() < super::MAX_MESSAGE_BYTES), "too large");
+        ensure!(
+            messages.iter().all(|message| message.encoded_len() < super::MAX_MESSAGE_BYTES),
+            "a message exceeds the size limit"
+        );
         let traces: Vec<(u8, usize)> = spans
-            .chunk_by(|(one, _), (next, _)| one == next)
+            .chunk_by(|(trace_id, _), (next_trace_id, _)| trace_id == next_trace_id)
             .map(|run| (run[0].0[15], run.iter().map(|(_, spans)| spans.len()).sum()))
             .collect();
         ensure!(traces == [(1, 1), (2, 61), (3, 1)], "{traces:?}");
-        ensure!(messages.len() > 6, "the large one came in {} messages", messages.len() - 2);
+        ensure!(messages.len() > 6, "the large trace was split into only {} messages", messages.len() - 2);
     }
 
-    let range = GetDependencies { start: Time::of(now_ns - 60_000_000_000), end: Time::of(now_ns) };
+    let range = GetDependenciesRequest {
+        start: ProtoTime::from_nanos(now_ns - 60_000_000_000),
+        end: ProtoTime::from_nanos(now_ns),
+    };
     let path = "/jaeger.storage.v2.DependencyReader/GetDependencies";
-    let calls: Vec<Dependencies> = caller.call(path, range).await?;
-    let expected = Dependency { parent: "shop".into(), child: "stock".into(), calls: 60 };
+    let calls: Vec<GetDependenciesResponse> = grpc.call(path, range).await?;
+    let expected = DependencyLink { parent: "shop".into(), child: "stock".into(), calls: 60 };
     ensure!(calls[0].dependencies == [expected], "{calls:?}");
 
-    let short = GetTraces { query: vec![Id { id: vec![1; 8], start: None, end: None }] };
-    let error = caller.call::<_, TracesData>(GET, short).await.err().context("it is taken")?;
+    let short_id_request =
+        GetTracesRequest { query: vec![TraceIdWithRange { id: vec![1; 8], start: None, end: None }] };
+    let error = grpc
+        .call::<_, TracesData>(GET_TRACES_PATH, short_id_request)
+        .await
+        .err()
+        .context("an 8-byte trace ID was accepted")?;
     ensure!(error.code() == Code::InvalidArgument && error.message().contains("8 bytes"), "{error:?}");
     Ok(())
 }

@@ -5,58 +5,58 @@ use tricord_routing::{NodeInfo, NodeRole};
 use tricord_wire::proto::metadata::ReplicaReport;
 
 use super::*;
-use crate::state::Bootstrap;
+use crate::state::BootstrapParams;
 
-struct Scene {
-    state: State,
-    controller: Controller,
+struct Fixture {
+    state: ClusterState,
+    controller: LeaderController,
     now: Instant,
 }
 
-impl Scene {
+impl Fixture {
     /// Creates a cluster with three data nodes, three replicas per shard and a node lease of three seconds.
     fn new() -> Self {
         let now = Instant::now();
-        let mut state = State::default();
-        let bootstrap = Bootstrap {
+        let mut state = ClusterState::default();
+        let bootstrap = BootstrapParams {
             cluster_id: "c".into(),
             shards: 6,
             replicas: 3,
             min_insync: 2,
             members: vec!["m:1".into()],
         };
-        state.apply(Command::Bootstrap(bootstrap));
+        state.apply(MetadataCommand::Bootstrap(bootstrap));
         let config = Config { node_lease: HumanDuration::from_secs(3), ..Config::default() };
-        let mut scene = Self { state, controller: Controller::new(&config, now), now };
+        let mut fixture = Self { state, controller: LeaderController::new(&config, now), now };
         for _ in 0..3 {
-            scene.join(NodeRole::Querier);
+            fixture.join(NodeRole::Querier);
         }
-        scene
+        fixture
     }
 
     fn join(&mut self, role: NodeRole) -> NodeId {
         let (rpc, http, zone, version) = Default::default();
         let info = NodeInfo { id: NodeId(0), role, rpc, http, zone, version, alive: true, draining: false };
         let id = NodeId(self.state.next_node);
-        self.state.apply(Command::Register { token: format!("t{id}"), info });
+        self.state.apply(MetadataCommand::Register { token: format!("t{id}"), info });
         id
     }
 
     /// Advances time by `ms` in steps of 100 ms, with a heartbeat from each of `live_nodes` per step.
-    fn pass(&mut self, ms: u64, beating: &[u64], term: u64) {
+    fn advance(&mut self, ms: u64, live_nodes: &[u64], term: u64) {
         for _ in 0..ms / 100 {
             self.now += Duration::from_millis(100);
-            for node in beating {
-                let said = HeartbeatRequest { node: *node, ..Default::default() };
-                self.controller.hear(NodeId(*node), said, self.now);
+            for node in live_nodes {
+                let request = HeartbeatRequest { node: *node, ..Default::default() };
+                self.controller.on_heartbeat(NodeId(*node), request, self.now);
             }
-            self.look(term);
+            self.tick(term);
         }
     }
 
-    fn look(&mut self, term: u64) {
+    fn tick(&mut self, term: u64) {
         for _ in 0..100 {
-            let commands = self.controller.look(&self.state, term, self.now);
+            let commands = self.controller.tick(&self.state, term, self.now);
             if commands.is_empty() {
                 return;
             }
@@ -64,125 +64,132 @@ impl Scene {
                 self.state.apply(command);
             }
         }
-        panic!("the leader never rests");
+        panic!("the leader keeps producing commands");
     }
 
-    fn alive(&self) -> Vec<u64> {
+    fn live_nodes(&self) -> Vec<u64> {
         self.state.nodes.values().filter(|node| node.info.alive).map(|node| node.info.id.0).collect()
     }
 }
 
 #[test]
-fn the_first_placement_waits_for_latecomers() {
-    let mut scene = Scene::new();
-    scene.pass(800, &[1, 2, 3], 1);
-    assert!(scene.state.shards[0].primary.is_none());
-    let late = scene.join(NodeRole::Querier);
-    scene.pass(800, &[1, 2, 3, late.0], 1);
-    assert!(scene.state.shards[0].primary.is_none());
-    scene.pass(500, &[1, 2, 3, late.0], 1);
-    assert!(scene.state.shards.iter().all(|shard| shard.primary.is_some()));
-    assert!(scene.state.shards.iter().any(|shard| shard.in_sync.contains(&late)));
+fn initial_placement_waits_for_late_nodes() {
+    let mut fixture = Fixture::new();
+    fixture.advance(800, &[1, 2, 3], 1);
+    assert!(fixture.state.shards[0].primary.is_none());
+    let late = fixture.join(NodeRole::Querier);
+    fixture.advance(800, &[1, 2, 3, late.0], 1);
+    assert!(fixture.state.shards[0].primary.is_none());
+    fixture.advance(500, &[1, 2, 3, late.0], 1);
+    assert!(fixture.state.shards.iter().all(|shard| shard.primary.is_some()));
+    assert!(fixture.state.shards.iter().any(|shard| shard.in_sync.contains(&late)));
 }
 
 #[test]
-fn a_silent_node_dies_with_its_lease_and_its_shards_fail_over() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    scene.pass(2_900, &[2, 3], 1);
-    assert_eq!(scene.alive(), [1, 2, 3]);
-    scene.pass(300, &[2, 3], 1);
-    assert_eq!(scene.alive(), [2, 3]);
-    assert!(scene.state.shards.iter().all(|shard| shard.primary != Some(NodeId(1))));
-    scene.pass(200, &[1, 2, 3], 1);
-    assert_eq!(scene.alive(), [1, 2, 3]);
+fn shards_fail_over_when_node_lease_expires() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    fixture.advance(2_900, &[2, 3], 1);
+    assert_eq!(fixture.live_nodes(), [1, 2, 3]);
+    fixture.advance(300, &[2, 3], 1);
+    assert_eq!(fixture.live_nodes(), [2, 3]);
+    assert!(fixture.state.shards.iter().all(|shard| shard.primary != Some(NodeId(1))));
+    fixture.advance(200, &[1, 2, 3], 1);
+    assert_eq!(fixture.live_nodes(), [1, 2, 3]);
 }
 
 #[test]
-fn a_goodbye_is_believed_at_once() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    let said = HeartbeatRequest { node: 1, leaving: true, ..Default::default() };
-    scene.controller.hear(NodeId(1), said, scene.now);
-    scene.look(1);
-    assert_eq!(scene.alive(), [2, 3]);
+fn leaving_node_is_marked_dead_immediately() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    let request = HeartbeatRequest { node: 1, leaving: true, ..Default::default() };
+    fixture.controller.on_heartbeat(NodeId(1), request, fixture.now);
+    fixture.tick(1);
+    assert_eq!(fixture.live_nodes(), [2, 3]);
 }
 
 #[test]
-fn a_new_leader_gives_everybody_a_full_lease() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    scene.controller.rest();
-    scene.now += Duration::from_secs(60);
-    scene.look(2);
-    scene.pass(2_900, &[1, 2], 2);
-    assert_eq!(scene.alive(), [1, 2, 3]);
-    scene.pass(300, &[1, 2], 2);
-    assert_eq!(scene.alive(), [1, 2]);
+fn new_leader_grants_every_node_a_full_lease() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    fixture.controller.step_down();
+    fixture.now += Duration::from_secs(60);
+    fixture.tick(2);
+    fixture.advance(2_900, &[1, 2], 2);
+    assert_eq!(fixture.live_nodes(), [1, 2, 3]);
+    fixture.advance(300, &[1, 2], 2);
+    assert_eq!(fixture.live_nodes(), [1, 2]);
 }
 
 #[test]
-fn a_leader_that_slept_blames_nobody() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    scene.now += Duration::from_secs(60);
-    scene.look(1);
-    assert_eq!(scene.alive(), [1, 2, 3]);
+fn stalled_leader_marks_no_node_dead() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    fixture.now += Duration::from_secs(60);
+    fixture.tick(1);
+    assert_eq!(fixture.live_nodes(), [1, 2, 3]);
 }
 
 #[test]
-fn gone_nodes_without_data_are_forgotten_and_those_with_data_replaced() {
-    let mut scene = Scene::new();
-    let proxy = scene.join(NodeRole::Proxy);
-    let fourth = scene.join(NodeRole::Querier);
-    scene.pass(3_000, &[1, 2, 3, fourth.0, proxy.0], 1);
-    assert!(scene.state.copies_on(NodeId(1)) > 0);
-    scene.pass(10_000, &[2, 3, fourth.0], 1);
-    assert!(scene.state.nodes.contains_key(&proxy), "it may still come back");
-    scene.pass(15 * 60_000, &[2, 3, fourth.0], 1);
-    assert!(!scene.state.nodes.contains_key(&proxy));
-    for (shard, homes) in scene.state.shards.iter().zip(&scene.state.homes) {
+fn gone_nodes_are_removed_or_replaced() {
+    let mut fixture = Fixture::new();
+    let proxy = fixture.join(NodeRole::Proxy);
+    let fourth = fixture.join(NodeRole::Querier);
+    fixture.advance(3_000, &[1, 2, 3, fourth.0, proxy.0], 1);
+    assert!(fixture.state.replica_count(NodeId(1)) > 0);
+    fixture.advance(10_000, &[2, 3, fourth.0], 1);
+    assert!(fixture.state.nodes.contains_key(&proxy), "the proxy may still return");
+    fixture.advance(15 * 60_000, &[2, 3, fourth.0], 1);
+    assert!(!fixture.state.nodes.contains_key(&proxy));
+    for (shard, targets) in fixture.state.shards.iter().zip(&fixture.state.target_nodes) {
         // The live primary, not the leader, promotes joiners and removes dead nodes from the in-sync set.
-        assert!(!homes.contains(&NodeId(1)) && homes.len() == 3, "{homes:?}");
-        assert!(homes.iter().all(|home| shard.holds(*home)));
+        assert!(!targets.contains(&NodeId(1)) && targets.len() == 3, "{targets:?}");
+        assert!(targets.iter().all(|target| shard.has_replica(*target)));
     }
 }
 
 #[test]
-fn a_node_that_is_given_up_is_not_waited_for_and_one_that_returns_is_taken_back() {
-    let mut scene = Scene::new();
-    let fourth = scene.join(NodeRole::Querier);
-    scene.pass(3_000, &[1, 2, 3, fourth.0], 1);
-    scene.pass(5_000, &[2, 3, fourth.0], 1);
-    let left = |scene: &Scene| scene.controller.absent(scene.now).collect::<Vec<_>>();
-    let [(node, wait)] = left(&scene)[..] else { panic!("{:?}", left(&scene)) };
+fn declaring_node_gone_skips_the_wait_until_it_returns() {
+    let mut fixture = Fixture::new();
+    let fourth = fixture.join(NodeRole::Querier);
+    fixture.advance(3_000, &[1, 2, 3, fourth.0], 1);
+    fixture.advance(5_000, &[2, 3, fourth.0], 1);
+    let dead_nodes = |fixture: &Fixture| fixture.controller.dead_nodes(fixture.now).collect::<Vec<_>>();
+    let [(node, wait)] = dead_nodes(&fixture)[..] else { panic!("{:?}", dead_nodes(&fixture)) };
     assert!(node == NodeId(1) && wait > Duration::from_secs(890), "{wait:?}");
-    let homes = |scene: &Scene| scene.state.homes.iter().filter(|homes| homes.contains(&node)).count();
-    assert!(homes(&scene) > 0, "it is waited for");
-    scene.controller.give_up(node);
-    scene.look(1);
-    assert_eq!((homes(&scene), left(&scene)), (0, vec![(node, Duration::ZERO)]));
-    scene.pass(300, &[1, 2, 3, fourth.0], 1);
-    scene.pass(5_000, &[2, 3, fourth.0], 1);
-    assert!(left(&scene).iter().all(|(_, wait)| !wait.is_zero()), "that was said of an earlier absence");
+    let target_count = |fixture: &Fixture| {
+        fixture.state.target_nodes.iter().filter(|targets| targets.contains(&node)).count()
+    };
+    assert!(target_count(&fixture) > 0, "the dead node must remain a target");
+    fixture.controller.declare_gone(node);
+    fixture.tick(1);
+    assert_eq!((target_count(&fixture), dead_nodes(&fixture)), (0, vec![(node, Duration::ZERO)]));
+    fixture.advance(300, &[1, 2, 3, fourth.0], 1);
+    fixture.advance(5_000, &[2, 3, fourth.0], 1);
+    assert!(
+        dead_nodes(&fixture).iter().all(|(_, wait)| !wait.is_zero()),
+        "the declaration applied only to the earlier outage"
+    );
 }
 
 #[test]
-fn a_new_leader_sends_no_copy_before_it_knows_where_there_is_room() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    let fourth = scene.join(NodeRole::Querier);
-    scene.controller.greet(fourth, scene.now);
-    scene.state.apply(Command::Drain { node: NodeId(1), undo: false });
-    let homes = |scene: &Scene| scene.state.homes.iter().filter(|homes| homes.contains(&fourth)).count();
-    scene.look(1);
-    assert_eq!(homes(&scene), 0, "it has only been registered");
-    scene.controller.rest();
-    scene.look(2);
+fn new_leader_assigns_no_replica_before_disk_usage_is_known() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    let fourth = fixture.join(NodeRole::Querier);
+    fixture.controller.on_register(fourth, fixture.now);
+    fixture.state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
+    let target_count = |fixture: &Fixture| {
+        fixture.state.target_nodes.iter().filter(|targets| targets.contains(&fourth)).count()
+    };
+    fixture.tick(1);
+    assert_eq!(target_count(&fixture), 0, "the node has not sent a heartbeat yet");
+    fixture.controller.step_down();
+    fixture.tick(2);
     // The other nodes store 600 MiB each. The fourth node's disk is full at first.
-    let say = |scene: &mut Scene, node: u64, disk_free_bytes: u64| {
+    let report_disk = |fixture: &mut Fixture, node: u64, disk_free_bytes: u64| {
         let shards = if node == fourth.0 { 0..0 } else { 0..6 };
-        let said = HeartbeatRequest {
+        let request = HeartbeatRequest {
             node,
             disk_used_bytes: u64::from(shards.end) * (100 << 20),
             replicas: shards.map(|shard| ReplicaReport { shard, ..Default::default() }).collect(),
@@ -190,59 +197,60 @@ fn a_new_leader_sends_no_copy_before_it_knows_where_there_is_room() {
             disk_free_bytes,
             ..Default::default()
         };
-        scene.controller.hear(NodeId(node), said, scene.now);
-        scene.look(2);
-        homes(scene)
+        fixture.controller.on_heartbeat(NodeId(node), request, fixture.now);
+        fixture.tick(2);
+        target_count(fixture)
     };
-    assert_eq!(say(&mut scene, fourth.0, 0), 0, "nobody has said how large the copies are");
-    assert_eq!(say(&mut scene, 2, 9 << 30), 0, "they do not fit");
-    assert_eq!(say(&mut scene, fourth.0, 9 << 30), 6);
+    assert_eq!(report_disk(&mut fixture, fourth.0, 0), 0, "replica sizes are not known yet");
+    assert_eq!(report_disk(&mut fixture, 2, 9 << 30), 0, "the replicas do not fit");
+    assert_eq!(report_disk(&mut fixture, fourth.0, 9 << 30), 6);
 }
 
 #[test]
-fn primaries_are_evened_out_one_by_one_when_all_is_calm() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &[1, 2, 3], 1);
-    for shard in scene.state.shards.clone() {
+fn rebalances_primaries_one_at_a_time_when_calm() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    for shard in fixture.state.shards.clone() {
         let from = shard.primary.unwrap();
         let proposed = tricord_routing::ShardConfig { primary: Some(NodeId(1)), ..shard.clone() };
-        scene.state.apply(Command::Propose { from, expected: shard.epoch, proposed });
+        fixture.state.apply(MetadataCommand::Propose { from, expected: shard.epoch, proposed });
     }
-    let epochs = |state: &State| state.shards.iter().map(|shard| shard.epoch.0).sum::<u64>();
-    let before = epochs(&scene.state);
+    let epochs = |state: &ClusterState| state.shards.iter().map(|shard| shard.epoch.0).sum::<u64>();
+    let before = epochs(&fixture.state);
     assert!(
-        scene.state.shards.iter().all(|shard| shard.primary == Some(NodeId(1)) && shard.epoch > Epoch(0))
+        fixture.state.shards.iter().all(|shard| shard.primary == Some(NodeId(1)) && shard.epoch > Epoch(0))
     );
-    scene.pass(29_000, &[1, 2, 3], 1);
-    assert_eq!(epochs(&scene.state), before);
-    scene.pass(2_000, &[1, 2, 3], 1);
-    assert!((1..=2).contains(&(epochs(&scene.state) - before)), "not all at once");
-    scene.pass(10_000, &[1, 2, 3], 1);
-    let on = |node| scene.state.shards.iter().filter(|shard| shard.primary == Some(NodeId(node))).count();
-    assert_eq!([on(1), on(2), on(3)], [2, 2, 2]);
+    fixture.advance(29_000, &[1, 2, 3], 1);
+    assert_eq!(epochs(&fixture.state), before);
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    assert!((1..=2).contains(&(epochs(&fixture.state) - before)), "primaries must move one at a time");
+    fixture.advance(10_000, &[1, 2, 3], 1);
+    let primaries_on =
+        |node| fixture.state.shards.iter().filter(|shard| shard.primary == Some(NodeId(node))).count();
+    assert_eq!([primaries_on(1), primaries_on(2), primaries_on(3)], [2, 2, 2]);
 }
 
 #[test]
-fn a_drain_is_counted_from_when_it_was_first_seen() {
-    let mut scene = Scene::new();
-    let fourth = scene.join(NodeRole::Querier);
-    scene.pass(3_000, &[1, 2, 3, 4], 1);
-    let held = scene.state.copies_on(fourth);
-    assert!(held > 0);
-    assert_eq!(scene.controller.began_with(fourth), None);
-    scene.state.apply(Command::Drain { node: fourth, undo: false });
-    scene.pass(1_000, &[1, 2, 3, 4], 1);
+fn drain_progress_starts_when_drain_is_first_seen() {
+    let mut fixture = Fixture::new();
+    let fourth = fixture.join(NodeRole::Querier);
+    fixture.advance(3_000, &[1, 2, 3, 4], 1);
+    let replicas = fixture.state.replica_count(fourth);
+    assert!(replicas > 0);
+    assert_eq!(fixture.controller.initial_drain_replicas(fourth), None);
+    fixture.state.apply(MetadataCommand::Drain { node: fourth, undo: false });
+    fixture.advance(1_000, &[1, 2, 3, 4], 1);
     let progress = crate::drain::progress(
-        &scene.state,
-        &scene.controller.facts(&scene.state, scene.now),
+        &fixture.state,
+        &fixture.controller.placement_input(&fixture.state, fixture.now),
         fourth,
-        scene.controller.began_with(fourth),
+        fixture.controller.initial_drain_replicas(fourth),
     );
     // The targets have changed, but the old replicas stay until the primaries report that the new ones are in
     // sync.
-    assert_eq!((progress.remaining, progress.began_with), (held, held));
+    assert_eq!((progress.remaining, progress.began_with), (replicas, replicas));
     assert!(progress.waits_for.contains("being copied"), "{}", progress.waits_for);
-    scene.state.apply(Command::Drain { node: fourth, undo: true });
-    scene.pass(1_000, &[1, 2, 3, 4], 1);
-    assert_eq!(scene.controller.began_with(fourth), None);
+    fixture.state.apply(MetadataCommand::Drain { node: fourth, undo: true });
+    fixture.advance(1_000, &[1, 2, 3, 4], 1);
+    assert_eq!(fixture.controller.initial_drain_replicas(fourth), None);
 }

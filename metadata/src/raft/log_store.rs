@@ -10,7 +10,7 @@ use openraft::{Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError
 use tricord_wire::Error;
 
 use super::TypeConfig;
-use super::disk::{Disk, Key};
+use super::disk::{MetaKey, RaftDb};
 
 /// Maximum size of one log read for a lagging member.
 const MAX_READ_BYTES: usize = 1 << 20;
@@ -18,29 +18,29 @@ const MAX_READ_BYTES: usize = 1 << 20;
 /// The Raft log. Clones share the same database.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    disk: Arc<Disk>,
+    disk: Arc<RaftDb>,
 }
 
 impl LogStore {
-    pub(crate) fn new(disk: Arc<Disk>) -> Self {
+    pub(crate) fn new(disk: Arc<RaftDb>) -> Self {
         Self { disk }
     }
 
     /// Runs a synced write on the blocking pool, so that it does not stall async tasks.
     async fn write(
         &self,
-        work: impl FnOnce(&Disk) -> Result<(), Error> + Send + 'static,
+        work: impl FnOnce(&RaftDb) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), Error> {
         let disk = self.disk.clone();
         tokio::task::spawn_blocking(move || work(&disk)).await.map_err(Error::internal)?
     }
 }
 
-fn reading(error: Error) -> StorageError<u64> {
+fn read_error(error: Error) -> StorageError<u64> {
     StorageIOError::read_logs(openraft::AnyError::new(&error)).into()
 }
 
-fn writing(error: Error) -> StorageError<u64> {
+fn write_error(error: Error) -> StorageError<u64> {
     StorageIOError::write_logs(openraft::AnyError::new(&error)).into()
 }
 
@@ -59,7 +59,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
-        self.disk.entries(from, to, usize::MAX).map_err(reading)
+        self.disk.entries(from, to, usize::MAX).map_err(read_error)
     }
 
     async fn limited_get_log_entries(
@@ -67,7 +67,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry<TypeConfig>>, StorageError<u64>> {
-        self.disk.entries(start, end, MAX_READ_BYTES).map_err(reading)
+        self.disk.entries(start, end, MAX_READ_BYTES).map_err(read_error)
     }
 }
 
@@ -75,8 +75,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError<u64>> {
-        let last_purged_log_id: Option<LogId<u64>> = self.disk.get(Key::Purged).map_err(reading)?;
-        let last: Option<Entry<TypeConfig>> = self.disk.last_entry().map_err(reading)?;
+        let last_purged_log_id: Option<LogId<u64>> = self.disk.get(MetaKey::Purged).map_err(read_error)?;
+        let last: Option<Entry<TypeConfig>> = self.disk.last_entry().map_err(read_error)?;
         let last_log_id = last.map(|entry| entry.log_id).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
@@ -87,23 +87,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError<u64>> {
         let vote = *vote;
-        let written = self.write(move |disk| disk.put(Key::Vote, &vote, true)).await;
-        written.map_err(|error| StorageIOError::write_vote(openraft::AnyError::new(&error)).into())
+        let result = self.write(move |disk| disk.put(MetaKey::Vote, &vote, true)).await;
+        result.map_err(|error| StorageIOError::write_vote(openraft::AnyError::new(&error)).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError<u64>> {
-        let vote = self.disk.get(Key::Vote);
+        let vote = self.disk.get(MetaKey::Vote);
         vote.map_err(|error| StorageIOError::read_vote(openraft::AnyError::new(&error)).into())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
         // The committed index only speeds up a restart and can be relearned from the leader, so it is not
         // synced.
-        self.disk.put(Key::Committed, &committed, false).map_err(writing)
+        self.disk.put(MetaKey::Committed, &committed, false).map_err(write_error)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError<u64>> {
-        Ok(self.disk.get::<Option<LogId<u64>>>(Key::Committed).map_err(reading)?.flatten())
+        Ok(self.disk.get::<Option<LogId<u64>>>(MetaKey::Committed).map_err(read_error)?.flatten())
     }
 
     async fn append<I>(
@@ -117,7 +117,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut encoded = Vec::new();
         for entry in entries {
-            let bytes = serde_json::to_vec(&entry).map_err(|error| writing(Error::internal(error)))?;
+            let bytes = serde_json::to_vec(&entry).map_err(|error| write_error(Error::internal(error)))?;
             encoded.push((entry.log_id.index, bytes));
         }
         match self.write(move |disk| disk.append(&encoded)).await {
@@ -127,16 +127,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             Err(error) => {
                 callback.log_io_completed(Err(std::io::Error::other(error.clone())));
-                Err(writing(error))
+                Err(write_error(error))
             }
         }
     }
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        self.write(move |disk| disk.truncate(log_id.index)).await.map_err(writing)
+        self.write(move |disk| disk.truncate(log_id.index)).await.map_err(write_error)
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        self.write(move |disk| disk.purge(log_id.index, &log_id)).await.map_err(writing)
+        self.write(move |disk| disk.purge(log_id.index, &log_id)).await.map_err(write_error)
     }
 }

@@ -15,51 +15,54 @@ use tokio::sync::watch;
 use tricord_wire::{Error, ErrorKind};
 
 use super::TypeConfig;
-use super::disk::{Disk, Key};
-use crate::state::{Reply, SCHEMA, State};
+use super::disk::{MetaKey, RaftDb};
+use crate::state::{ClusterState, CommandReply, SCHEMA_VERSION};
 
 /// The cluster state, with the last applied log ID and the Raft membership.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Applied {
+struct AppliedState {
     last: Option<LogId<u64>>,
     membership: StoredMembership<u64, BasicNode>,
-    state: State,
+    state: ClusterState,
 }
 
 /// A snapshot on disk. It is a single value, so that it is written atomically.
 #[derive(Clone, Serialize, Deserialize)]
-struct Saved {
+struct StoredSnapshot {
     meta: SnapshotMeta<u64, BasicNode>,
-    applied: Applied,
+    applied: AppliedState,
 }
 
 /// Applies committed entries and publishes each new state to `states`.
-pub(crate) struct Machine {
-    applied: Applied,
-    snapshots: Snapshots,
-    states: Arc<watch::Sender<Arc<State>>>,
+pub(crate) struct StateMachine {
+    applied: AppliedState,
+    snapshots: SnapshotStore,
+    states: Arc<watch::Sender<Arc<ClusterState>>>,
 }
 
 /// Stores the latest snapshot, whether it was built locally or received from the leader.
 #[derive(Clone)]
-struct Snapshots {
-    disk: Arc<Disk>,
-    writing: Arc<Mutex<()>>,
+struct SnapshotStore {
+    disk: Arc<RaftDb>,
+    write_lock: Arc<Mutex<()>>,
 }
 
 /// Builds a snapshot of the state at the time the builder was created.
-pub(crate) struct Builder {
-    applied: Applied,
-    snapshots: Snapshots,
+pub(crate) struct StateSnapshotBuilder {
+    applied: AppliedState,
+    snapshots: SnapshotStore,
 }
 
-impl Machine {
+impl StateMachine {
     /// Loads the stored snapshot, or starts with an empty state if there is none.
-    pub(crate) fn open(disk: Arc<Disk>, states: Arc<watch::Sender<Arc<State>>>) -> Result<Self, Error> {
-        let saved: Option<Saved> = disk.get(Key::Snapshot)?;
-        let applied = saved.map(|saved| saved.applied).unwrap_or_default();
+    pub(crate) fn open(
+        disk: Arc<RaftDb>,
+        states: Arc<watch::Sender<Arc<ClusterState>>>,
+    ) -> Result<Self, Error> {
+        let stored: Option<StoredSnapshot> = disk.get(MetaKey::Snapshot)?;
+        let applied = stored.map(|stored| stored.applied).unwrap_or_default();
         check_schema(&applied.state)?;
-        let machine = Self { applied, snapshots: Snapshots { disk, writing: Arc::default() }, states };
+        let machine = Self { applied, snapshots: SnapshotStore { disk, write_lock: Arc::default() }, states };
         machine.publish();
         Ok(machine)
     }
@@ -76,64 +79,67 @@ impl Machine {
     }
 }
 
-fn check_schema(state: &State) -> Result<(), Error> {
-    if state.schema <= SCHEMA {
+fn check_schema(state: &ClusterState) -> Result<(), Error> {
+    if state.schema <= SCHEMA_VERSION {
         return Ok(());
     }
-    let text = format!(
-        "the metadata has format {}, this build reads up to {SCHEMA}; use a newer build",
+    let message = format!(
+        "the metadata has format {}, but this version supports only up to {SCHEMA_VERSION}; upgrade Tricord",
         state.schema
     );
-    Err(Error::new(ErrorKind::Invalid, text))
+    Err(Error::new(ErrorKind::Invalid, message))
 }
 
-impl Snapshots {
+impl SnapshotStore {
     /// Writes a snapshot unless a newer one exists, so that a slow builder cannot overwrite an installed
     /// snapshot.
-    async fn save(&self, saved: Saved) -> Result<(), Error> {
-        let own = self.clone();
+    async fn save(&self, stored: StoredSnapshot) -> Result<(), Error> {
+        let store = self.clone();
         let write = move || {
-            let _one = own.writing.lock();
-            let present: Option<Saved> = own.disk.get(Key::Snapshot)?;
-            if present.is_some_and(|present| present.meta.last_log_id > saved.meta.last_log_id) {
+            let _guard = store.write_lock.lock();
+            let existing: Option<StoredSnapshot> = store.disk.get(MetaKey::Snapshot)?;
+            if existing.is_some_and(|existing| existing.meta.last_log_id > stored.meta.last_log_id) {
                 return Ok(());
             }
-            own.disk.put(Key::Snapshot, &saved, true)
+            store.disk.put(MetaKey::Snapshot, &stored, true)
         };
         tokio::task::spawn_blocking(write).await.map_err(Error::internal)?
     }
 
     fn load(&self) -> Result<Option<Snapshot<TypeConfig>>, Error> {
-        let saved: Option<Saved> = self.disk.get(Key::Snapshot)?;
-        saved.map(|saved| snapshot(saved.meta, &saved.applied)).transpose()
+        let stored: Option<StoredSnapshot> = self.disk.get(MetaKey::Snapshot)?;
+        stored.map(|stored| encode_snapshot(stored.meta, &stored.applied)).transpose()
     }
 }
 
-fn snapshot(meta: SnapshotMeta<u64, BasicNode>, applied: &Applied) -> Result<Snapshot<TypeConfig>, Error> {
+fn encode_snapshot(
+    meta: SnapshotMeta<u64, BasicNode>,
+    applied: &AppliedState,
+) -> Result<Snapshot<TypeConfig>, Error> {
     let bytes = serde_json::to_vec(applied).map_err(Error::internal)?;
     Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
 }
 
-fn broken(error: Error) -> StorageError<u64> {
+fn snapshot_error(error: Error) -> StorageError<u64> {
     StorageIOError::write_snapshot(None, openraft::AnyError::new(&error)).into()
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError<u64>> {
-        let place = self.applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
+        let position = self.applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta {
             last_log_id: self.applied.last,
             last_membership: self.applied.membership.clone(),
-            snapshot_id: format!("{place}-{}", uuid::Uuid::new_v4()),
+            snapshot_id: format!("{position}-{}", uuid::Uuid::new_v4()),
         };
-        let saved = Saved { meta: meta.clone(), applied: self.applied.clone() };
-        self.snapshots.save(saved).await.map_err(broken)?;
-        snapshot(meta, &self.applied).map_err(broken)
+        let stored = StoredSnapshot { meta: meta.clone(), applied: self.applied.clone() };
+        self.snapshots.save(stored).await.map_err(snapshot_error)?;
+        encode_snapshot(meta, &self.applied).map_err(snapshot_error)
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(
         &mut self,
@@ -141,7 +147,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((self.applied.last, self.applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError<u64>>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandReply>, StorageError<u64>>
     where
         I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -150,11 +156,11 @@ impl RaftStateMachine<TypeConfig> for Machine {
         for entry in entries {
             self.applied.last = Some(entry.log_id);
             replies.push(match entry.payload {
-                EntryPayload::Blank => Reply::Done,
+                EntryPayload::Blank => CommandReply::Done,
                 EntryPayload::Normal(command) => self.applied.state.apply(command),
                 EntryPayload::Membership(membership) => {
                     self.applied.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Reply::Done
+                    CommandReply::Done
                 }
             });
         }
@@ -162,8 +168,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(replies)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { applied: self.applied.clone(), snapshots: self.snapshots.clone() }
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
+        StateSnapshotBuilder { applied: self.applied.clone(), snapshots: self.snapshots.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError<u64>> {
@@ -175,18 +181,23 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta<u64, BasicNode>,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError<u64>> {
-        let parsed: Result<Applied, _> = serde_json::from_slice(snapshot.get_ref());
-        let applied = parsed.map_err(|error| broken(Error::new(ErrorKind::Corrupt, error.to_string())))?;
-        check_schema(&applied.state).map_err(broken)?;
+        let parsed: Result<AppliedState, _> = serde_json::from_slice(snapshot.get_ref());
+        let applied =
+            parsed.map_err(|error| snapshot_error(Error::new(ErrorKind::Corrupt, error.to_string())))?;
+        check_schema(&applied.state).map_err(snapshot_error)?;
         // The log ID and membership in `meta` take precedence over their copies in the body.
-        let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), ..applied };
-        self.snapshots.save(Saved { meta: meta.clone(), applied: applied.clone() }).await.map_err(broken)?;
+        let applied =
+            AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), ..applied };
+        self.snapshots
+            .save(StoredSnapshot { meta: meta.clone(), applied: applied.clone() })
+            .await
+            .map_err(snapshot_error)?;
         self.applied = applied;
         self.publish();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError<u64>> {
-        self.snapshots.load().map_err(broken)
+        self.snapshots.load().map_err(snapshot_error)
     }
 }

@@ -18,7 +18,7 @@ use openraft::{BasicNode, MessageSummary};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tricord_metadata_client::Dial;
+use tricord_metadata_client::Dialer;
 use tricord_wire::proto::metadata::RaftRequest;
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind, Metadata};
@@ -26,49 +26,49 @@ use tricord_wire::{Error, ErrorKind, Metadata};
 use super::TypeConfig;
 
 /// Delay before retrying an unreachable member.
-const RETRY_AFTER: std::time::Duration = std::time::Duration::from_millis(200);
+const RETRY_BACKOFF: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The time of each peer's last response, and the format level that it reported.
-pub(super) type Answered = Arc<Mutex<BTreeMap<u64, (Instant, u32)>>>;
+pub(super) type LastContact = Arc<Mutex<BTreeMap<u64, (Instant, u32)>>>;
 
 /// Creates a client for each peer.
-pub(crate) struct Peers {
-    dial: Arc<dyn Dial>,
+pub(crate) struct PeerFactory {
+    dial: Arc<dyn Dialer>,
     cluster_id: String,
-    answered: Answered,
+    last_contact: LastContact,
 }
 
-impl Peers {
-    pub(super) fn new(dial: Arc<dyn Dial>, cluster_id: String, answered: Answered) -> Self {
-        Self { dial, cluster_id, answered }
+impl PeerFactory {
+    pub(super) fn new(dial: Arc<dyn Dialer>, cluster_id: String, last_contact: LastContact) -> Self {
+        Self { dial, cluster_id, last_contact }
     }
 }
 
 /// Raft client for one other member.
-pub(crate) struct Peer {
+pub(crate) struct PeerClient {
     target: u64,
     cluster_id: String,
     client: Result<Arc<dyn Metadata>, Error>,
-    answered: Answered,
+    last_contact: LastContact,
 }
 
-impl RaftNetworkFactory<TypeConfig> for Peers {
-    type Network = Peer;
+impl RaftNetworkFactory<TypeConfig> for PeerFactory {
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer {
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
+        PeerClient {
             target,
             cluster_id: self.cluster_id.clone(),
             client: self.dial.metadata(&node.addr),
-            answered: self.answered.clone(),
+            last_contact: self.last_contact.clone(),
         }
     }
 }
 
-type Failure<E = openraft::error::Infallible> = RPCError<u64, BasicNode, RaftError<u64, E>>;
+type PeerError<E = openraft::error::Infallible> = RPCError<u64, BasicNode, RaftError<u64, E>>;
 
-impl Peer {
-    async fn send<Q, A, E>(&self, kind: Kind, message: &Q, option: &RPCOption) -> Result<A, Failure<E>>
+impl PeerClient {
+    async fn send<Q, A, E>(&self, kind: Kind, message: &Q, option: &RPCOption) -> Result<A, PeerError<E>>
     where
         Q: Serialize,
         A: DeserializeOwned,
@@ -83,23 +83,26 @@ impl Peer {
             to_member: self.target,
             body: body.into(),
         };
-        let answer = match tokio::time::timeout(option.hard_ttl(), client.raft(request)).await {
-            Ok(Ok(answer)) => answer,
+        let response = match tokio::time::timeout(option.hard_ttl(), client.raft(request)).await {
+            Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),
-            Err(_) => return Err(late(kind, self.target, option)),
+            Err(_) => return Err(timeout_error(kind, self.target, option)),
         };
-        if answer.member != self.target {
-            let text = format!("member {} answered for member {}", answer.member, self.target);
-            return Err(RPCError::Unreachable(Unreachable::new(&Error::new(ErrorKind::Invalid, text))));
+        if response.member != self.target {
+            let message = format!(
+                "received a response from member {} instead of member {}",
+                response.member, self.target
+            );
+            return Err(RPCError::Unreachable(Unreachable::new(&Error::new(ErrorKind::Invalid, message))));
         }
-        self.answered.lock().insert(self.target, (Instant::now(), answer.format_level));
-        let result: Result<A, RaftError<u64, E>> = serde_json::from_slice(&answer.body)
+        self.last_contact.lock().insert(self.target, (Instant::now(), response.format_level));
+        let result: Result<A, RaftError<u64, E>> = serde_json::from_slice(&response.body)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
     }
 }
 
-fn late<E: std::error::Error>(kind: Kind, target: u64, option: &RPCOption) -> Failure<E> {
+fn timeout_error<E: std::error::Error>(kind: Kind, target: u64, option: &RPCOption) -> PeerError<E> {
     let action = match kind {
         Kind::Vote => RPCTypes::Vote,
         Kind::Snapshot => RPCTypes::InstallSnapshot,
@@ -108,12 +111,12 @@ fn late<E: std::error::Error>(kind: Kind, target: u64, option: &RPCOption) -> Fa
     RPCError::Timeout(Timeout { action, id: 0, target, timeout: option.hard_ttl() })
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetwork<TypeConfig> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+    ) -> Result<AppendEntriesResponse<u64>, PeerError> {
         self.send(Kind::Append, &rpc, &option).await
     }
 
@@ -121,16 +124,20 @@ impl RaftNetwork<TypeConfig> for Peer {
         &mut self,
         rpc: InstallSnapshotRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
-        tracing::info!(to = self.target, snapshot = rpc.summary(), "sending a snapshot of the metadata");
+    ) -> Result<InstallSnapshotResponse<u64>, PeerError<InstallSnapshotError>> {
+        tracing::info!(to = self.target, snapshot = rpc.summary(), "sending metadata snapshot");
         self.send(Kind::Snapshot, &rpc, &option).await
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, option: RPCOption) -> Result<VoteResponse<u64>, Failure> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<u64>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<u64>, PeerError> {
         self.send(Kind::Vote, &rpc, &option).await
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_AFTER))
+        Backoff::new(std::iter::repeat(RETRY_BACKOFF))
     }
 }

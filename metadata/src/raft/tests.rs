@@ -8,24 +8,24 @@ use openraft::{RaftSnapshotBuilder, StorageError, Vote};
 use tempfile::TempDir;
 
 use super::log_store::LogStore;
-use super::machine::Machine;
+use super::machine::StateMachine;
 use super::*;
-use crate::state::Bootstrap;
+use crate::state::BootstrapParams;
 
-fn open(dir: &Path) -> (LogStore, Machine) {
-    over(Disk::open(dir).unwrap())
+fn open(dir: &Path) -> (LogStore, StateMachine) {
+    open_stores(RaftDb::open(dir).unwrap())
 }
 
-fn over(disk: Disk) -> (LogStore, Machine) {
+fn open_stores(disk: RaftDb) -> (LogStore, StateMachine) {
     let disk = Arc::new(disk);
     let states = Arc::new(watch::Sender::new(Arc::default()));
-    (LogStore::new(disk.clone()), Machine::open(disk, states).unwrap())
+    (LogStore::new(disk.clone()), StateMachine::open(disk, states).unwrap())
 }
 
-struct Builder;
+struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<u64>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for TestStoreBuilder {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<u64>> {
         let dir = tempfile::tempdir().unwrap();
         let (log, machine) = open(dir.path());
         Ok((dir, log, machine))
@@ -33,15 +33,21 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
 }
 
 #[test]
-fn openraft_is_content_with_the_storage() {
-    Suite::test_all(Builder).unwrap();
+fn passes_openraft_storage_suite() {
+    Suite::test_all(TestStoreBuilder).unwrap();
 }
 
-fn bootstrap() -> Bootstrap {
-    Bootstrap { cluster_id: "c".into(), shards: 4, replicas: 1, min_insync: 1, members: vec!["m:1".into()] }
+fn bootstrap() -> BootstrapParams {
+    BootstrapParams {
+        cluster_id: "c".into(),
+        shards: 4,
+        replicas: 1,
+        min_insync: 1,
+        members: vec!["m:1".into()],
+    }
 }
 
-fn command(index: u64, command: Command) -> openraft::Entry<TypeConfig> {
+fn command_entry(index: u64, command: MetadataCommand) -> openraft::Entry<TypeConfig> {
     let payload = openraft::EntryPayload::Normal(command);
     openraft::Entry { log_id: openraft::testing::log_id(1, 1, index), payload }
 }
@@ -69,51 +75,55 @@ async fn vote_log_and_purge_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_snapshot_survives_a_restart_and_an_older_one_never_replaces_it() {
+async fn newest_snapshot_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     {
         let (_, mut machine) = open(dir.path());
-        machine.apply([command(1, Command::Bootstrap(bootstrap()))]).await.unwrap();
+        machine.apply([command_entry(1, MetadataCommand::Bootstrap(bootstrap()))]).await.unwrap();
         let mut early = machine.get_snapshot_builder().await;
-        machine.apply([command(2, Command::AllocateMember)]).await.unwrap();
+        machine.apply([command_entry(2, MetadataCommand::AllocateMember)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         early.build_snapshot().await.unwrap();
         // This entry is in no snapshot, so it must be applied again after the restart.
-        machine.apply([command(3, Command::AllocateMember)]).await.unwrap();
+        machine.apply([command_entry(3, MetadataCommand::AllocateMember)]).await.unwrap();
     }
     let (_, mut machine) = open(dir.path());
     assert_eq!(machine.applied_state().await.unwrap().0.unwrap().index, 2);
-    let reply = machine.apply([command(3, Command::AllocateMember)]).await.unwrap();
-    assert_eq!(reply, [Reply::Member(3)]);
+    let reply = machine.apply([command_entry(3, MetadataCommand::AllocateMember)]).await.unwrap();
+    assert_eq!(reply, [CommandReply::Member(3)]);
 }
 
 /// Copies the files of an open database and opens the copy, which simulates a power loss.
-fn left_of(dir: &Path) -> (TempDir, LogStore, Machine) {
-    let left = tempfile::tempdir().unwrap();
+fn open_crash_copy(dir: &Path) -> (TempDir, LogStore, StateMachine) {
+    let copy = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap()) {
         if file.file_name() != "LOCK" {
-            std::fs::copy(file.path(), left.path().join(file.file_name())).unwrap();
+            std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
         }
     }
-    let (log, machine) = open(left.path());
-    (left, log, machine)
+    let (log, machine) = open(copy.path());
+    (copy, log, machine)
 }
 
 #[tokio::test]
-async fn a_power_cut_takes_nothing_that_was_answered() {
+async fn acknowledged_writes_survive_power_loss() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut log, mut machine) = over(Disk::open_before_a_power_cut(dir.path()).unwrap());
+    let (mut log, mut machine) = open_stores(RaftDb::open_with_buffered_writes(dir.path()).unwrap());
     // Losing this unsynced write proves that the test would detect a missing sync.
     log.save_committed(Some(openraft::testing::log_id(1, 1, 1))).await.unwrap();
-    let (_left, mut after, _) = left_of(dir.path());
+    let (_copy, mut after, _) = open_crash_copy(dir.path());
     assert_eq!(after.read_committed().await.unwrap(), None);
 
     let vote = Vote::new(7, 2);
     log.save_vote(&vote).await.unwrap();
-    let (_left, mut after, _) = left_of(dir.path());
-    assert_eq!(after.read_vote().await.unwrap(), Some(vote), "no second vote in a term");
+    let (_copy, mut after, _) = open_crash_copy(dir.path());
+    assert_eq!(
+        after.read_vote().await.unwrap(),
+        Some(vote),
+        "a lost vote would allow a second vote in the term"
+    );
     let last = async |dir: &Path| {
-        let (_left, mut after, _) = left_of(dir);
+        let (_copy, mut after, _) = open_crash_copy(dir);
         let state = after.get_log_state().await.unwrap();
         (state.last_purged_log_id.map(|id| id.index), state.last_log_id.map(|id| id.index))
     };
@@ -123,16 +133,16 @@ async fn a_power_cut_takes_nothing_that_was_answered() {
     assert_eq!(last(dir.path()).await, (None, Some(8)));
     log.purge(openraft::testing::log_id(1, 1, 4)).await.unwrap();
     assert_eq!(last(dir.path()).await, (Some(4), Some(8)));
-    machine.apply([command(9, Command::Bootstrap(bootstrap()))]).await.unwrap();
+    machine.apply([command_entry(9, MetadataCommand::Bootstrap(bootstrap()))]).await.unwrap();
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-    let (_left, _, mut after) = left_of(dir.path());
+    let (_copy, _, mut after) = open_crash_copy(dir.path());
     assert_eq!(after.applied_state().await.unwrap().0.unwrap().index, 9);
 }
 
 #[tokio::test]
-async fn a_damaged_entry_is_an_error_and_not_a_hole() {
+async fn corrupt_entry_fails_the_read() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = Arc::new(Disk::open(dir.path()).unwrap());
+    let disk = Arc::new(RaftDb::open(dir.path()).unwrap());
     disk.append(&[(1, b"{\"log_id\":".to_vec())]).unwrap();
     let mut log = LogStore::new(disk);
     assert!(openraft::RaftLogReader::try_get_log_entries(&mut log, 0..9).await.is_err());
@@ -140,9 +150,9 @@ async fn a_damaged_entry_is_an_error_and_not_a_hole() {
 }
 
 #[test]
-fn a_store_in_use_is_refused_with_advice() {
+fn rejects_store_locked_by_another_process() {
     let dir = tempfile::tempdir().unwrap();
-    let _held = Disk::open(dir.path()).unwrap();
-    let error = Disk::open(dir.path()).err().unwrap();
+    let _open_db = RaftDb::open(dir.path()).unwrap();
+    let error = RaftDb::open(dir.path()).err().unwrap();
     assert!(error.message.contains("locked by another process"), "{}", error.message);
 }

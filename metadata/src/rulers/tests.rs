@@ -11,186 +11,191 @@ use super::*;
 const LEASE_MS: u64 = 1_000;
 const STEP_MS: u64 = 20;
 
-fn keeper(now: Instant) -> Keeper {
-    Keeper::new(&Config { rule_lease: HumanDuration::from_millis(LEASE_MS), ..Config::default() }, now)
+fn new_manager(now: Instant) -> RulerLeaseManager {
+    RulerLeaseManager::new(
+        &Config { rule_lease: HumanDuration::from_millis(LEASE_MS), ..Config::default() },
+        now,
+    )
 }
 
 /// A clock that runs slightly fast or slow.
 #[derive(Clone, Copy)]
-struct Clock {
+struct DriftingClock {
     start: Instant,
     rate: f64,
 }
 
-impl Clock {
+impl DriftingClock {
     fn at(&self, ms: u64) -> Instant {
         self.start + Duration::from_secs_f64(ms as f64 * self.rate / 1_000.0)
     }
 }
 
 /// A simulated process that evaluates rules.
-struct Process {
+struct SimRuler {
     id: String,
-    clock: Clock,
-    held: RuleBuckets,
+    clock: DriftingClock,
+    leases: RuleBuckets,
     /// ID of the last request. Responses to earlier requests are ignored.
-    asked: u64,
-    asks_at: u64,
-    sleeps_until: u64,
+    last_request: u64,
+    next_request_at: u64,
+    paused_until: u64,
 }
 
 /// An in-flight request, or its response if `response` is set.
-struct Message {
-    at: u64,
+struct LeaseMessage {
+    deliver_at: u64,
     member: usize,
-    number: u64,
+    request_id: u64,
     sent: Instant,
-    said: pb::LeaseRulesRequest,
-    answer: Option<pb::LeaseRulesResponse>,
+    request: pb::LeaseRulesRequest,
+    response: Option<pb::LeaseRulesResponse>,
 }
 
 /// Simulates three members with one leader, rulers that join and leave, and a network that delays and drops
 /// messages.
-struct World {
+struct LeaseSimulation {
     rng: StdRng,
     now: u64,
     start: Instant,
-    state: State,
-    members: Vec<(Keeper, Clock)>,
+    state: ClusterState,
+    members: Vec<(RulerLeaseManager, DriftingClock)>,
     leader: usize,
     term: u64,
-    stopped_until: u64,
+    leader_paused_until: u64,
     /// The leader's uncommitted command, and the time at which it commits.
-    decided: Option<(u64, Command)>,
-    processes: Vec<Process>,
-    messages: Vec<Message>,
-    count: u64,
+    pending_command: Option<(u64, MetadataCommand)>,
+    rulers: Vec<SimRuler>,
+    messages: Vec<LeaseMessage>,
+    last_id: u64,
 }
 
-impl World {
+impl LeaseSimulation {
     fn new(seed: u64) -> Self {
         let (start, mut rng) = (Instant::now(), StdRng::seed_from_u64(seed));
-        let members = (0..3).map(|_| (keeper(start), clock(start, &mut rng))).collect();
+        let members = (0..3).map(|_| (new_manager(start), random_clock(start, &mut rng))).collect();
         Self {
             rng,
             now: 0,
             start,
-            state: State::default(),
+            state: ClusterState::default(),
             members,
             leader: 0,
             term: 1,
-            stopped_until: 0,
-            decided: None,
-            processes: Vec::new(),
+            leader_paused_until: 0,
+            pending_command: None,
+            rulers: Vec::new(),
             messages: Vec::new(),
-            count: 0,
+            last_id: 0,
         }
     }
 
     fn join(&mut self) {
-        self.count += 1;
-        self.processes.push(Process {
-            id: format!("p{}", self.count),
-            clock: clock(self.start, &mut self.rng),
-            held: RuleBuckets::default(),
-            asked: 0,
-            asks_at: self.now,
-            sleeps_until: 0,
+        self.last_id += 1;
+        self.rulers.push(SimRuler {
+            id: format!("p{}", self.last_id),
+            clock: random_clock(self.start, &mut self.rng),
+            leases: RuleBuckets::default(),
+            last_request: 0,
+            next_request_at: self.now,
+            paused_until: 0,
         });
     }
 
-    fn send(&mut self, process: usize, leaving: bool, rough: bool) {
-        self.count += 1;
-        let process = &mut self.processes[process];
-        process.asked = self.count;
-        process.asks_at = self.now + LEASE_MS / 4;
-        let said = pb::LeaseRulesRequest {
-            ruler: process.id.clone(),
-            held: process.held.held(),
+    fn send(&mut self, ruler: usize, leaving: bool, with_faults: bool) {
+        self.last_id += 1;
+        let ruler = &mut self.rulers[ruler];
+        ruler.last_request = self.last_id;
+        ruler.next_request_at = self.now + LEASE_MS / 4;
+        let request = pb::LeaseRulesRequest {
+            ruler: ruler.id.clone(),
+            held: ruler.leases.to_proto(),
             leaving,
             ..Default::default()
         };
-        let (sent, number) = (process.clock.at(self.now), process.asked);
-        let at = self.now + self.delay(rough);
-        let message = Message { at, member: self.leader, number, sent, said, answer: None };
-        if !rough || self.rng.random_bool(0.95) {
+        let (sent, request_id) = (ruler.clock.at(self.now), ruler.last_request);
+        let deliver_at = self.now + self.delay(with_faults);
+        let message =
+            LeaseMessage { deliver_at, member: self.leader, request_id, sent, request, response: None };
+        if !with_faults || self.rng.random_bool(0.95) {
             self.messages.push(message);
         }
     }
 
-    fn delay(&mut self, rough: bool) -> u64 {
-        let most = if rough && self.rng.random_bool(0.05) { LEASE_MS * 2 } else { 30 };
-        self.rng.random_range(0..=most)
+    fn delay(&mut self, with_faults: bool) -> u64 {
+        let max_delay = if with_faults && self.rng.random_bool(0.05) { LEASE_MS * 2 } else { 30 };
+        self.rng.random_range(0..=max_delay)
     }
 
-    fn faults(&mut self) {
+    fn inject_faults(&mut self) {
         if self.rng.random_bool(0.005) {
             // On a leader change, the uncommitted command is either committed or lost.
-            if let Some((_, command)) = self.decided.take().filter(|_| self.rng.random_bool(0.5)) {
+            if let Some((_, command)) = self.pending_command.take().filter(|_| self.rng.random_bool(0.5)) {
                 self.state.apply(command);
             }
             self.leader = self.rng.random_range(0..self.members.len());
             self.term += 1;
-            self.stopped_until = 0;
+            self.leader_paused_until = 0;
         }
         if self.rng.random_bool(0.002) {
-            self.stopped_until = self.now + self.rng.random_range(0..LEASE_MS * 3);
+            self.leader_paused_until = self.now + self.rng.random_range(0..LEASE_MS * 3);
         }
-        if self.processes.len() < 6 && self.rng.random_bool(0.02) {
+        if self.rulers.len() < 6 && self.rng.random_bool(0.02) {
             self.join();
         }
-        let all: Vec<usize> = (0..self.processes.len()).collect();
-        let Some(one) = all.choose(&mut self.rng).copied() else { return };
+        let all: Vec<usize> = (0..self.rulers.len()).collect();
+        let Some(victim) = all.choose(&mut self.rng).copied() else { return };
         match self.rng.random_range(0..1_000) {
-            0..5 => drop(self.processes.remove(one)),
+            0..5 => drop(self.rulers.remove(victim)),
             5..10 => {
-                self.send(one, true, true);
-                self.processes.remove(one);
+                self.send(victim, true, true);
+                self.rulers.remove(victim);
             }
-            10..20 => self.processes[one].sleeps_until = self.now + self.rng.random_range(0..LEASE_MS * 3),
+            10..20 => self.rulers[victim].paused_until = self.now + self.rng.random_range(0..LEASE_MS * 3),
             _ => {}
         }
     }
 
-    fn step(&mut self, rough: bool) {
+    fn step(&mut self, with_faults: bool) {
         self.now += STEP_MS;
-        if rough {
-            self.faults();
+        if with_faults {
+            self.inject_faults();
         }
-        if self.decided.as_ref().is_some_and(|(at, _)| *at <= self.now)
-            && let Some((_, command)) = self.decided.take()
+        if self.pending_command.as_ref().is_some_and(|(commit_at, _)| *commit_at <= self.now)
+            && let Some((_, command)) = self.pending_command.take()
         {
             self.state.apply(command);
         }
-        if self.decided.is_none() && self.stopped_until <= self.now {
-            let (keeper, clock) = &mut self.members[self.leader];
-            let decision = keeper.look(&self.state, self.term, clock.at(self.now));
-            self.decided = decision.map(|command| (self.now + self.rng.random_range(0..100), command));
+        if self.pending_command.is_none() && self.leader_paused_until <= self.now {
+            let (manager, clock) = &mut self.members[self.leader];
+            let decision = manager.tick(&self.state, self.term, clock.at(self.now));
+            self.pending_command =
+                decision.map(|command| (self.now + self.rng.random_range(0..100), command));
         }
-        for process in 0..self.processes.len() {
-            let Process { asks_at, sleeps_until, .. } = self.processes[process];
-            if asks_at.max(sleeps_until) <= self.now {
-                self.send(process, false, rough);
+        for ruler in 0..self.rulers.len() {
+            let SimRuler { next_request_at, paused_until, .. } = self.rulers[ruler];
+            if next_request_at.max(paused_until) <= self.now {
+                self.send(ruler, false, with_faults);
             }
         }
         let messages = std::mem::take(&mut self.messages);
-        let (due, later): (Vec<Message>, _) =
-            messages.into_iter().partition(|message| message.at <= self.now);
+        let (due, later): (Vec<LeaseMessage>, _) =
+            messages.into_iter().partition(|message| message.deliver_at <= self.now);
         self.messages = later;
-        due.into_iter().for_each(|message| self.deliver(message, rough));
+        due.into_iter().for_each(|message| self.deliver(message, with_faults));
     }
 
-    fn deliver(&mut self, mut message: Message, rough: bool) {
-        if let Some(answer) = &message.answer {
-            let asker = self.processes.iter_mut().find(|process| process.asked == message.number);
-            if let Some(process) = asker {
-                if process.sleeps_until > self.now {
-                    message.at = process.sleeps_until;
+    fn deliver(&mut self, mut message: LeaseMessage, with_faults: bool) {
+        if let Some(response) = &message.response {
+            let requester = self.rulers.iter_mut().find(|ruler| ruler.last_request == message.request_id);
+            if let Some(ruler) = requester {
+                if ruler.paused_until > self.now {
+                    message.deliver_at = ruler.paused_until;
                     self.messages.push(message);
                     return;
                 }
-                process.held = process.held.renewed(answer, message.sent);
-                process.asks_at = self.now + answer.next_ms;
+                ruler.leases = ruler.leases.with_renewal(response, message.sent);
+                ruler.next_request_at = self.now + response.next_ms;
             }
             return;
         }
@@ -198,27 +203,32 @@ impl World {
         if message.member != self.leader {
             return;
         }
-        if self.stopped_until > self.now {
-            message.at = self.stopped_until;
+        if self.leader_paused_until > self.now {
+            message.deliver_at = self.leader_paused_until;
             self.messages.push(message);
             return;
         }
-        let (keeper, clock) = &mut self.members[self.leader];
-        message.answer = Some(keeper.answer(&self.state, self.term, &message.said, clock.at(self.now)));
-        message.at = self.now + self.delay(rough);
+        let (manager, clock) = &mut self.members[self.leader];
+        message.response =
+            Some(manager.grant_leases(&self.state, self.term, &message.request, clock.at(self.now)));
+        message.deliver_at = self.now + self.delay(with_faults);
         self.messages.push(message);
     }
 
     /// Returns the number of active leases of each ruler, and asserts that no bucket has two holders.
-    fn held(&self, seed: u64) -> Vec<usize> {
+    fn bucket_counts(&self, seed: u64) -> Vec<usize> {
         let mut owners = [None; RULE_BUCKETS as usize];
         let mut counts = Vec::new();
-        for process in &self.processes {
+        for ruler in &self.rulers {
             counts.push(0);
-            for (bucket, _) in process.held.running(process.clock.at(self.now)) {
-                let id = process.id.as_str();
+            for (bucket, _) in ruler.leases.active_leases(ruler.clock.at(self.now)) {
+                let id = ruler.id.as_str();
                 let before = owners[bucket as usize].replace(id);
-                assert_eq!(before, None, "seed {seed}, {} ms: bucket {bucket} is with {id} too", self.now);
+                assert_eq!(
+                    before, None,
+                    "seed {seed}, {} ms: bucket {bucket} is also leased to {id}",
+                    self.now
+                );
                 *counts.last_mut().unwrap() += 1;
             }
         }
@@ -226,135 +236,151 @@ impl World {
     }
 }
 
-fn clock(start: Instant, rng: &mut StdRng) -> Clock {
-    Clock { start, rate: rng.random_range(0.98..1.02) }
+fn random_clock(start: Instant, rng: &mut StdRng) -> DriftingClock {
+    DriftingClock { start, rate: rng.random_range(0.98..1.02) }
 }
 
 #[test]
-fn no_bucket_is_with_two_whatever_happens() {
+fn leases_stay_exclusive_under_random_faults() {
     for seed in 0..60 {
-        let mut world = World::new(seed);
-        let mut most = 0;
+        let mut simulation = LeaseSimulation::new(seed);
+        let mut max = 0;
         for _ in 0..LEASE_MS * 60 / STEP_MS {
-            world.step(true);
-            most = most.max(world.held(seed).iter().sum());
+            simulation.step(true);
+            max = max.max(simulation.bucket_counts(seed).iter().sum());
         }
-        assert_eq!(most, RULE_BUCKETS as usize, "seed {seed}: never all at work");
-        world.stopped_until = 0;
-        world.join();
+        assert_eq!(max, RULE_BUCKETS as usize, "seed {seed}: the buckets were never all leased");
+        simulation.leader_paused_until = 0;
+        simulation.join();
         for _ in 0..LEASE_MS * 10 / STEP_MS {
-            world.step(false);
-            world.held(seed);
+            simulation.step(false);
+            simulation.bucket_counts(seed);
         }
-        let held = world.held(seed);
-        let (least, most) = (held.iter().min().unwrap(), held.iter().max().unwrap());
-        assert!(held.iter().sum::<usize>() == 256 && most - least <= 1, "seed {seed}: {held:?}");
+        let counts = simulation.bucket_counts(seed);
+        let (min, max) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+        assert!(counts.iter().sum::<usize>() == 256 && max - min <= 1, "seed {seed}: {counts:?}");
         // A stable assignment causes no further writes.
-        let revision = world.state.rules.revision;
-        (0..LEASE_MS * 3 / STEP_MS).for_each(|_| world.step(false));
-        assert_eq!(world.state.rules.revision, revision, "seed {seed}");
+        let revision = simulation.state.rules.revision;
+        (0..LEASE_MS * 3 / STEP_MS).for_each(|_| simulation.step(false));
+        assert_eq!(simulation.state.rules.revision, revision, "seed {seed}");
     }
 }
 
 /// A single leader that rulers call directly, without a network.
-struct Scene {
-    keeper: Keeper,
-    state: State,
+struct Fixture {
+    manager: RulerLeaseManager,
+    state: ClusterState,
     term: u64,
     now: Instant,
-    held: BTreeMap<&'static str, RuleBuckets>,
+    leases: BTreeMap<&'static str, RuleBuckets>,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let now = Instant::now();
-        Self { keeper: keeper(now), state: State::default(), term: 1, now, held: BTreeMap::new() }
+        Self {
+            manager: new_manager(now),
+            state: ClusterState::default(),
+            term: 1,
+            now,
+            leases: BTreeMap::new(),
+        }
     }
 
-    fn ask(&mut self, ruler: &'static str, leaving: bool) {
-        let held = self.held.entry(ruler).or_default();
-        let said =
-            pb::LeaseRulesRequest { ruler: ruler.into(), held: held.held(), leaving, ..Default::default() };
-        let answer = self.keeper.answer(&self.state, self.term, &said, self.now);
-        *held = if leaving { RuleBuckets::default() } else { held.renewed(&answer, self.now) };
+    fn request_leases(&mut self, ruler: &'static str, leaving: bool) {
+        let leases = self.leases.entry(ruler).or_default();
+        let request = pb::LeaseRulesRequest {
+            ruler: ruler.into(),
+            held: leases.to_proto(),
+            leaving,
+            ..Default::default()
+        };
+        let response = self.manager.grant_leases(&self.state, self.term, &request, self.now);
+        *leases = if leaving { RuleBuckets::default() } else { leases.with_renewal(&response, self.now) };
     }
 
     /// Advances time by `ms` in steps of 100 ms, with a lease request from each of `rulers` per step.
-    fn pass(&mut self, ms: u64, rulers: &[&'static str]) {
+    fn advance(&mut self, ms: u64, rulers: &[&'static str]) {
         for _ in 0..ms / 100 {
             self.now += Duration::from_millis(100);
-            rulers.iter().for_each(|ruler| self.ask(ruler, false));
-            if let Some(command) = self.keeper.look(&self.state, self.term, self.now) {
+            rulers.iter().for_each(|ruler| self.request_leases(ruler, false));
+            if let Some(command) = self.manager.tick(&self.state, self.term, self.now) {
                 self.state.apply(command);
             }
         }
     }
 
-    fn count(&self, ruler: &str) -> usize {
-        self.held[ruler].running(self.now).count()
+    fn bucket_count(&self, ruler: &str) -> usize {
+        self.leases[ruler].active_leases(self.now).count()
     }
 }
 
 #[test]
-fn a_successor_waits_for_the_old_lease_and_not_after_a_goodbye() {
-    let mut scene = Scene::new();
-    scene.pass(200, &["a"]);
-    assert_eq!(scene.count("a"), 256, "nobody was there before");
-    scene.pass(800, &["a", "b"]);
+fn new_owner_waits_for_old_lease_unless_released() {
+    let mut fixture = Fixture::new();
+    fixture.advance(200, &["a"]);
+    assert_eq!(fixture.bucket_count("a"), 256, "the first ruler does not have to wait");
+    fixture.advance(800, &["a", "b"]);
     assert_eq!(
-        (scene.count("a"), scene.count("b")),
+        (fixture.bucket_count("a"), fixture.bucket_count("b")),
         (256, 0),
-        "what goes to another ends when it was to end"
+        "a reassigned bucket stays with its old owner until the lease expires"
     );
-    scene.pass(500, &["a", "b"]);
-    assert_eq!((scene.count("a"), scene.count("b")), (128, 128));
+    fixture.advance(500, &["a", "b"]);
+    assert_eq!((fixture.bucket_count("a"), fixture.bucket_count("b")), (128, 128));
     // Ruler `a` dies without releasing its leases.
-    scene.pass(1_000, &["b"]);
-    assert_eq!(scene.count("b"), 128);
-    scene.pass(300, &["b"]);
-    assert_eq!(scene.count("b"), 256);
-    scene.pass(1_500, &["b", "c"]);
-    scene.ask("b", true);
-    scene.pass(200, &["c"]);
-    assert_eq!(scene.count("c"), 256);
+    fixture.advance(1_000, &["b"]);
+    assert_eq!(fixture.bucket_count("b"), 128);
+    fixture.advance(300, &["b"]);
+    assert_eq!(fixture.bucket_count("b"), 256);
+    fixture.advance(1_500, &["b", "c"]);
+    fixture.request_leases("b", true);
+    fixture.advance(200, &["c"]);
+    assert_eq!(fixture.bucket_count("c"), 256);
 }
 
 #[test]
-fn running_leases_outlive_their_leader() {
-    let mut scene = Scene::new();
-    scene.pass(2_000, &["a", "b"]);
-    let revision = scene.state.rules.revision;
-    scene.term += 1;
-    scene.pass(100, &["a", "b"]);
-    assert_eq!((scene.count("a"), scene.count("b"), scene.state.rules.revision), (128, 128, revision));
-    let renewed = scene.held["a"]
-        .running(scene.now)
-        .all(|(_, lease)| lease.until > scene.now + Duration::from_millis(900));
+fn active_leases_survive_leader_change() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &["a", "b"]);
+    let revision = fixture.state.rules.revision;
+    fixture.term += 1;
+    fixture.advance(100, &["a", "b"]);
+    assert_eq!(
+        (fixture.bucket_count("a"), fixture.bucket_count("b"), fixture.state.rules.revision),
+        (128, 128, revision)
+    );
+    let renewed = fixture.leases["a"]
+        .active_leases(fixture.now)
+        .all(|(_, lease)| lease.until > fixture.now + Duration::from_millis(900));
     assert!(renewed);
     // A ruler without a lease must wait for any leases that the previous leader granted.
-    scene.pass(100, &["a", "c"]);
-    scene.term += 1;
-    scene.pass(1_000, &["a", "b", "c"]);
-    assert_eq!(scene.count("c"), 0);
-    scene.pass(300, &["a", "b", "c"]);
-    assert_eq!(scene.count("c"), 85);
+    fixture.advance(100, &["a", "c"]);
+    fixture.term += 1;
+    fixture.advance(1_000, &["a", "b", "c"]);
+    assert_eq!(fixture.bucket_count("c"), 0);
+    fixture.advance(300, &["a", "b", "c"]);
+    assert_eq!(fixture.bucket_count("c"), 85);
 }
 
 #[test]
-fn shares_are_even_and_move_little() {
-    let mut state = State::default();
+fn distributes_buckets_evenly_with_minimal_moves() {
+    let mut state = ClusterState::default();
     let mut assign = |ids: &[&str]| {
         let ids: Vec<String> = ids.iter().map(|id| (*id).to_owned()).collect();
         let before = state.rules.rulers.clone();
-        let shares = share(&before, ids.iter());
-        let had = |(id, buckets): (&String, &BTreeSet<u32>)| {
-            let had = before.get(id).map(|ruler| ruler.buckets.clone()).unwrap_or_default();
-            buckets.iter().filter(|bucket| !had.contains_key(bucket)).count()
+        let assignments = distribute_buckets(&before, ids.iter());
+        let count_moved = |(id, buckets): (&String, &BTreeSet<u32>)| {
+            let previous = before.get(id).map(|ruler| ruler.buckets.clone()).unwrap_or_default();
+            buckets.iter().filter(|bucket| !previous.contains_key(bucket)).count()
         };
-        let moved: usize = shares.iter().map(had).sum();
-        let sizes: Vec<usize> = shares.values().map(BTreeSet::len).collect();
-        let rulers = shares.into_iter().map(|(id, buckets)| (id, (String::new(), buckets))).collect();
-        state.apply(Command::Rulers(Assignment { expected: state.rules.assigned, rulers }));
+        let moved: usize = assignments.iter().map(count_moved).sum();
+        let sizes: Vec<usize> = assignments.values().map(BTreeSet::len).collect();
+        let rulers = assignments.into_iter().map(|(id, buckets)| (id, (String::new(), buckets))).collect();
+        state.apply(MetadataCommand::Rulers(RulerAssignment {
+            expected: state.rules.assignment_revision,
+            rulers,
+        }));
         (sizes, moved)
     };
     assert_eq!(assign(&["a"]), (vec![256], 256));

@@ -8,55 +8,62 @@ use tricord_model::NodeId;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use crate::state::State;
+use super::MetadataMember;
+use crate::state::ClusterState;
 
 /// Timeout for the leader loop to reassign the node's replicas.
-const PLACED_LIMIT: Duration = Duration::from_secs(5);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Member {
+impl MetadataMember {
     /// Declares a dead node permanently lost. Returns after the new target nodes are committed, so the effect
     /// survives a leader change.
     ///
     /// # Errors
     /// `NotFound` if the node is unknown, `Conflict` if it is alive, or `Unavailable` if the reassignment
     /// times out.
-    pub(super) async fn give_up(&self, node: NodeId) -> Result<pb::GoneResponse, Error> {
+    pub(super) async fn declare_gone(&self, node: NodeId) -> Result<pb::GoneResponse, Error> {
         let mut states = self.states.subscribe();
         let before = self.state();
-        let Some(known) = before.nodes.get(&node) else {
-            return Err(Error::new(ErrorKind::NotFound, format!("there is no node {node}")));
+        let Some(registered) = before.nodes.get(&node) else {
+            return Err(Error::new(ErrorKind::NotFound, format!("node {node} not found")));
         };
-        if known.info.alive {
-            let text = format!(
-                "node {node} is alive, its heartbeats arrive: `tricord cluster drain {node}` empties a node that lives; \
-                 one that has just died counts as dead after a few seconds"
+        if registered.info.alive {
+            let message = format!(
+                "node {node} is alive and sending heartbeats; use `tricord cluster drain {node}` for a \
+                 live node, or retry in a few seconds if it has just died"
             );
-            return Err(Error::new(ErrorKind::Conflict, text));
+            return Err(Error::new(ErrorKind::Conflict, message));
         }
-        self.controller.lock().give_up(node);
+        self.controller.lock().declare_gone(node);
         self.wake.notify_one();
-        let is_placed = |state: &State| !state.homes.iter().any(|homes| waits(state, homes, node));
-        let placed = timeout(PLACED_LIMIT, states.wait_for(|state| is_placed(state))).await;
+        let is_placed = |state: &ClusterState| {
+            !state.target_nodes.iter().any(|targets| awaits_reassignment(state, targets, node))
+        };
+        let placed = timeout(PLACEMENT_TIMEOUT, states.wait_for(|state| is_placed(state))).await;
         let state = match placed {
             Ok(Ok(state)) => state.clone(),
             _ => {
-                let text = "the leading metadata member has not found other places in time: run it again";
-                return Err(Error::new(ErrorKind::Unavailable, text));
+                let message =
+                    "timeout waiting for the metadata leader to reassign the replicas; run the command again";
+                return Err(Error::new(ErrorKind::Unavailable, message));
             }
         };
-        let had = |shard: usize| before.homes[shard].contains(&node) || before.shards[shard].holds(node);
-        let copies: Vec<usize> = (0..before.shards.len()).filter(|shard| had(*shard)).collect();
-        let count = |is: &dyn Fn(usize) -> bool| copies.iter().filter(|shard| is(**shard)).count() as u32;
+        let had_replica = |shard: usize| {
+            before.target_nodes[shard].contains(&node) || before.shards[shard].has_replica(node)
+        };
+        let shards: Vec<usize> = (0..before.shards.len()).filter(|shard| had_replica(*shard)).collect();
+        let count = |predicate: &dyn Fn(usize) -> bool| {
+            shards.iter().filter(|shard| predicate(**shard)).count() as u32
+        };
         Ok(pb::GoneResponse {
-            copies: copies.len() as u32,
-            homeless: count(&|shard| state.homes[shard].len() < state.replicas as usize),
+            copies: shards.len() as u32,
+            homeless: count(&|shard| state.target_nodes[shard].len() < state.replicas as usize),
             down: count(&|shard| !state.shards[shard].in_sync.iter().any(|node| state.is_alive(*node))),
         })
     }
 }
 
 /// Returns true if `node` is still a target of a shard that would satisfy `min_insync` without it.
-fn waits(state: &State, homes: &[NodeId], node: NodeId) -> bool {
-    homes.contains(&node) && homes.len() > state.min_insync as usize
+fn awaits_reassignment(state: &ClusterState, targets: &[NodeId], node: NodeId) -> bool {
+    targets.contains(&node) && targets.len() > state.min_insync as usize
 }

@@ -4,18 +4,18 @@
 use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use crate::raft::Group;
-use crate::state::{Command, State};
+use super::MetadataMember;
+use crate::raft::RaftGroup;
+use crate::state::{ClusterState, MetadataCommand};
 
 /// The display name of a member or data node, and its highest supported format level if it has reported one.
-type Known = (String, Option<u32>);
+type NodeFormatLevel = (String, Option<u32>);
 
-impl Member {
-    fn known(&self, group: &Group, state: &State) -> Vec<Known> {
+impl MetadataMember {
+    fn reported_format_levels(&self, group: &RaftGroup, state: &ClusterState) -> Vec<NodeFormatLevel> {
         let members = group.members().into_iter();
-        let members =
-            members.map(|(id, at, _)| (format!("metadata member {id} ({at})"), group.format_level(id)));
+        let members = members
+            .map(|(id, address, _)| (format!("metadata member {id} ({address})"), group.format_level(id)));
         let controller = self.controller.lock();
         let nodes = state
             .data_nodes()
@@ -24,44 +24,58 @@ impl Member {
     }
 
     /// Returns a command that raises the format level if all members and data nodes support a higher one.
-    pub(super) fn next_level(&self, group: &Group, state: &State) -> Option<Command> {
+    pub(super) fn format_level_upgrade(
+        &self,
+        group: &RaftGroup,
+        state: &ClusterState,
+    ) -> Option<MetadataCommand> {
         if state.format_level >= FORMAT_LEVEL || !state.is_bootstrapped() {
             return None;
         }
-        let known = self.known(group, state).into_iter().map(|(_, level)| level.unwrap_or(0)).min()?;
-        (known > state.format_level).then_some(Command::FormatLevel(known))
+        let min_level = self
+            .reported_format_levels(group, state)
+            .into_iter()
+            .map(|(_, level)| level.unwrap_or(0))
+            .min()?;
+        (min_level > state.format_level).then_some(MetadataCommand::FormatLevel(min_level))
     }
 
     /// Returns a user-facing description of each member or data node that prevents the use of the newest
     /// format level.
-    pub(super) fn behind(&self, group: &Group, state: &State) -> Vec<String> {
+    pub(super) fn upgrade_blockers(&self, group: &RaftGroup, state: &ClusterState) -> Vec<String> {
         if state.format_level >= FORMAT_LEVEL {
             return Vec::new();
         }
-        let why = |(who, level): Known| match level {
+        let describe = |(name, level): NodeFormatLevel| match level {
             Some(FORMAT_LEVEL..) => None,
-            Some(_) => Some(format!("{who} is of an older build")),
-            None => Some(format!("{who} has not said of which build it is")),
+            Some(_) => Some(format!("{name} runs an older version")),
+            None => Some(format!("{name} has not reported its version")),
         };
-        self.known(group, state).into_iter().filter_map(why).collect()
+        self.reported_format_levels(group, state).into_iter().filter_map(describe).collect()
     }
 
     /// Guards the commands that versions with format level 1 cannot read.
-    pub(super) fn check_level(&self, group: &Group) -> Result<(), Error> {
+    pub(super) fn require_level_2(&self, group: &RaftGroup) -> Result<(), Error> {
         self.require_level(group, 2)
     }
 
     /// Fails until all metadata members and data nodes support format level `level`.
-    pub(super) fn require_level(&self, group: &Group, level: u32) -> Result<(), Error> {
+    pub(super) fn require_level(&self, group: &RaftGroup, level: u32) -> Result<(), Error> {
         let state = self.state();
         if state.format_level >= level {
             return Ok(());
         }
-        match self.behind(group, &state).as_slice() {
-            [] => Err(Error::new(ErrorKind::Unavailable, "the cluster is about to use newer formats")),
-            behind => Err(Error::new(
+        match self.upgrade_blockers(group, &state).as_slice() {
+            [] => Err(Error::new(
+                ErrorKind::Unavailable,
+                "the cluster is about to raise its format level; retry shortly",
+            )),
+            blockers => Err(Error::new(
                 ErrorKind::Conflict,
-                format!("this waits until everything is upgraded: {}", behind.join(", ")),
+                format!(
+                    "this operation requires all metadata members and data nodes to be upgraded: {}",
+                    blockers.join(", ")
+                ),
             )),
         }
     }

@@ -4,89 +4,91 @@
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use super::who::Who;
-use crate::raft::{Group, Identity};
-use crate::state::{Command, Reply};
+use super::MetadataMember;
+use super::who::PeerIdentity;
+use crate::raft::{MemberIdentity, RaftGroup};
+use crate::state::{CommandReply, MetadataCommand};
 
 /// A member's ID, address and voter status.
-type Known = (u64, String, bool);
+type MemberInfo = (u64, String, bool);
 
-fn conflict<T>(text: String) -> Result<T, Error> {
-    Err(Error::new(ErrorKind::Conflict, text))
+fn conflict<T>(message: String) -> Result<T, Error> {
+    Err(Error::new(ErrorKind::Conflict, message))
 }
 
-impl Member {
+impl MetadataMember {
     pub(super) async fn change_members(
         &self,
         request: pb::ChangeMemberRequest,
     ) -> Result<Vec<pb::MemberStatus>, Error> {
-        let _one = self.changing.lock().await;
-        let group = self.leading()?;
+        let _guard = self.membership_lock.lock().await;
+        let group = self.require_leader()?;
         match (request.remove, request.member) {
-            (true, member) => take_out(&group, member).await?,
-            (false, 0) => self.take_in(&group, &request.rpc, None).await?,
-            (false, member) => self.take_in(&group, &request.rpc, Some(member)).await?,
+            (true, member) => remove_member(&group, member).await?,
+            (false, 0) => self.add_member(&group, &request.rpc, None).await?,
+            (false, member) => self.add_member(&group, &request.rpc, Some(member)).await?,
         }
-        Ok(list(&group))
+        Ok(member_statuses(&group))
     }
 
     /// Adds a member: allocates an ID, stores the identity on the new member, replicates the log and makes it
     /// a voter. Calling this again resumes an interrupted attempt.
-    async fn take_in(&self, group: &Group, address: &str, replaces: Option<u64>) -> Result<(), Error> {
-        let known = group.members();
+    async fn add_member(&self, group: &RaftGroup, address: &str, replaces: Option<u64>) -> Result<(), Error> {
+        let members = group.members();
         let cluster_id = &group.identity().bootstrap.cluster_id;
-        let is_replaced = |(member, ..): &&Known| Some(*member) == replaces;
-        let replaced = known.iter().find(is_replaced);
-        let member = match self.who(address).await? {
-            Who::Member { member, cluster_id: of, .. } if of == *cluster_id => {
-                match known.iter().find(|(known, ..)| *known == member) {
-                    Some(itself) if Some(member) == replaces => {
+        let is_replaced = |(member, ..): &&MemberInfo| Some(*member) == replaces;
+        let replaced = members.iter().find(is_replaced);
+        let member = match self.identify(address).await? {
+            PeerIdentity::Member { member, cluster_id: peer_cluster, .. } if peer_cluster == *cluster_id => {
+                match members.iter().find(|(id, ..)| *id == member) {
+                    Some(info) if Some(member) == replaces => {
                         return conflict(format!(
-                            "the process at {address} is member {member} itself, with its disk: {}",
-                            if itself.1 == address {
-                                "nothing is to be replaced".to_owned()
+                            "the process at {address} is member {member} and still has its data: {}",
+                            if info.1 == address {
+                                "there is nothing to replace".to_owned()
                             } else {
-                                format!("start it at {} again, where the others look for it", itself.1)
+                                format!("restart it at {}, where the other members expect it", info.1)
                             }
                         ));
                     }
-                    Some((_, at, _)) if at != address => {
+                    Some((_, member_address, _)) if member_address != address => {
                         return conflict(format!(
-                            "the process at {address} is member {member}, which the others look for at {at}: start it \
-                             there, or empty its directory and replace it"
+                            "the process at {address} is member {member}, which the other members \
+                             expect at {member_address}; start it there, or empty its directory and \
+                             replace it"
                         ));
                     }
                     Some((.., true)) if replaced.is_none() => return Ok(()),
                     _ => Some(member),
                 }
             }
-            Who::Member { member, cluster_id, .. } => {
+            PeerIdentity::Member { member, cluster_id, .. } => {
                 return conflict(format!(
-                    "the process at {address} is member {member} of cluster {cluster_id}: only one on an empty directory \
-                     can join"
+                    "the process at {address} is member {member} of cluster {cluster_id}; only a \
+                     process with an empty directory can join"
                 ));
             }
-            Who::Lost(of) if of != *cluster_id => {
-                return conflict(format!("cluster {of} counts on the process at {address}"));
+            PeerIdentity::LostDisk(peer_cluster) if peer_cluster != *cluster_id => {
+                return conflict(format!("cluster {peer_cluster} expects one of its members at {address}"));
             }
-            Who::Lost(_) | Who::Nobody => None,
+            PeerIdentity::LostDisk(_) | PeerIdentity::Empty => None,
         };
-        if let (Some(gone), None) = (replaces, replaced) {
-            let text = format!("there is no member {gone}; `tricord cluster join` adds a further one");
-            return Err(Error::new(ErrorKind::NotFound, text));
+        if let (Some(missing), None) = (replaces, replaced) {
+            let message = format!("member {missing} not found; use `tricord cluster join` to add a member");
+            return Err(Error::new(ErrorKind::NotFound, message));
         }
         if member.is_none() {
-            self.clear_address(group, &known, address, replaces).await?;
+            self.clear_address(group, &members, address, replaces).await?;
         }
         let member = match member {
             Some(member) => member,
-            None => match group.write(Command::AllocateMember).await? {
-                Reply::Member(member) => member,
-                _ => return Err(Error::internal("an allocation came to something else")),
+            None => match group.write(MetadataCommand::AllocateMember).await? {
+                CommandReply::Member(member) => member,
+                _ => return Err(Error::internal("unexpected reply to a member ID allocation")),
             },
         };
-        self.identify(address, &Identity::later(member, group.identity().bootstrap.clone())).await?;
+        self.assign_identity(address, &MemberIdentity::joining(member, group.identity().bootstrap.clone()))
+            .await?;
         group.add_member(member, address, replaces).await
     }
 
@@ -95,16 +97,19 @@ impl Member {
     /// never responds.
     async fn clear_address(
         &self,
-        group: &Group,
-        known: &[Known],
+        group: &RaftGroup,
+        members: &[MemberInfo],
         address: &str,
         replaces: Option<u64>,
     ) -> Result<(), Error> {
-        for (lost, at, votes) in known.iter().filter(|(member, ..)| Some(*member) != replaces) {
-            match (at == address, votes) {
+        for (lost, member_address, is_voter) in
+            members.iter().filter(|(member, ..)| Some(*member) != replaces)
+        {
+            match (member_address == address, is_voter) {
                 (true, true) => {
                     return conflict(format!(
-                        "member {lost} was at {address}, and its disk is lost: run `tricord cluster replace {lost} {address}`"
+                        "member {lost} at {address} has lost its disk; run `tricord cluster replace \
+                         {lost} {address}`"
                     ));
                 }
                 (true, false) => group.remove_member(*lost).await?,
@@ -115,21 +120,21 @@ impl Member {
     }
 }
 
-async fn take_out(group: &Group, member: u64) -> Result<(), Error> {
-    let known = group.members();
-    let Some((.., votes)) = known.iter().find(|(known, ..)| *known == member) else {
-        return Err(Error::new(ErrorKind::NotFound, format!("there is no member {member}")));
+async fn remove_member(group: &RaftGroup, member: u64) -> Result<(), Error> {
+    let members = group.members();
+    let Some((.., is_voter)) = members.iter().find(|(id, ..)| *id == member) else {
+        return Err(Error::new(ErrorKind::NotFound, format!("member {member} not found")));
     };
-    if *votes && known.iter().filter(|(.., votes)| *votes).count() == 1 {
+    if *is_voter && members.iter().filter(|(.., is_voter)| *is_voter).count() == 1 {
         return Err(Error::new(ErrorKind::Invalid, "the last member cannot be removed"));
     }
     group.remove_member(member).await
 }
 
-pub(super) fn list(group: &Group) -> Vec<pb::MemberStatus> {
+pub(super) fn member_statuses(group: &RaftGroup) -> Vec<pb::MemberStatus> {
     let members = group.members().into_iter();
     let status = |(member, rpc, voter)| pb::MemberStatus {
-        heard_age_ms: group.heard_age_ms(member),
+        heard_age_ms: group.last_contact_age_ms(member),
         member,
         rpc,
         voter,

@@ -4,35 +4,38 @@
 
 use std::sync::atomic::Ordering;
 
-use tricord_routing::generation;
+use tricord_routing::group_generation;
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use crate::raft::Key;
+use super::MetadataMember;
+use crate::raft::MetaKey;
 
-impl Member {
+impl MetadataMember {
     /// Permanently disables this member and fails if the caller's shard map `version` comes from a newer
     /// group of the same cluster.
-    pub(super) fn give_way(&self, cluster_id: &str, version: u64) -> Result<(), Error> {
+    pub(super) fn step_down_if_superseded(&self, cluster_id: &str, version: u64) -> Result<(), Error> {
         let state = self.state();
-        let newer = generation(version);
-        if !state.is_bootstrapped() || cluster_id != state.cluster_id || newer <= generation(state.version) {
+        let caller_generation = group_generation(version);
+        if !state.is_bootstrapped()
+            || cluster_id != state.cluster_id
+            || caller_generation <= group_generation(state.version)
+        {
             return Ok(());
         }
         if !self.superseded.swap(true, Ordering::Relaxed) {
-            tracing::error!("{}", self.gave_way());
+            tracing::error!("{}", self.superseded_error());
         }
-        self.disk.put(Key::Superseded, &newer, true)?;
-        Err(self.gave_way())
+        self.disk.put(MetaKey::Superseded, &caller_generation, true)?;
+        Err(self.superseded_error())
     }
 
     /// Returns the error with which a superseded member responds to every request.
-    pub(super) fn gave_way(&self) -> Error {
-        let text = format!(
-            "the cluster's metadata group was formed anew without this member, which takes no part any more: stop it, empty \
-             its directory, and let it join (`tricord cluster join {}`)",
+    pub(super) fn superseded_error(&self) -> Error {
+        let message = format!(
+            "the cluster's metadata group was recovered without this member, which is now disabled; \
+             stop it, empty its directory, restart it and run `tricord cluster join {}`",
             self.config.advertise
         );
-        Error::new(ErrorKind::Unavailable, text)
+        Error::new(ErrorKind::Unavailable, message)
     }
 }

@@ -4,42 +4,46 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use tempfile::TempDir;
-use tricord_metadata_client::{Cluster, Heartbeat, Identity, NodeAddress, Report};
+use tricord_metadata_client::{ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity};
 use tricord_model::{Epoch, HumanDuration, NodeId};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{DataNode, Metadata};
 
 use super::*;
-use crate::raft::Identity as MemberIdentity;
-use crate::state::Bootstrap;
+use crate::raft::MemberIdentity;
+use crate::state::BootstrapParams;
 
 mod members;
 mod rules;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The network between members and clients.
 #[derive(Default)]
-struct Hub {
-    members: Mutex<HashMap<String, Arc<Member>>>,
-    cut: Mutex<HashSet<String>>,
+struct TestNetwork {
+    members: Mutex<HashMap<String, Arc<MetadataMember>>>,
+    partitioned: Mutex<HashSet<String>>,
 }
 
 /// A connection from a member or client to an address.
-struct Line {
-    hub: Arc<Hub>,
+struct TestConnection {
+    network: Arc<TestNetwork>,
     from: String,
     to: String,
 }
 
-struct HubDial {
-    hub: Arc<Hub>,
+struct TestDialer {
+    network: Arc<TestNetwork>,
     from: String,
 }
 
-impl Dial for HubDial {
+impl Dialer for TestDialer {
     fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error> {
-        Ok(Arc::new(Line { hub: self.hub.clone(), from: self.from.clone(), to: address.to_owned() }))
+        Ok(Arc::new(TestConnection {
+            network: self.network.clone(),
+            from: self.from.clone(),
+            to: address.to_owned(),
+        }))
     }
 
     fn data_node(&self, _address: &str) -> Result<Arc<dyn DataNode>, Error> {
@@ -47,38 +51,38 @@ impl Dial for HubDial {
     }
 }
 
-impl Line {
-    fn reach(&self) -> Result<Arc<Member>, Error> {
-        let cut = self.hub.cut.lock();
-        let away = || Error::new(ErrorKind::Unavailable, "connection refused");
-        if cut.contains(&self.from) || cut.contains(&self.to) {
-            return Err(away());
+impl TestConnection {
+    fn connect(&self) -> Result<Arc<MetadataMember>, Error> {
+        let partitioned = self.network.partitioned.lock();
+        let unavailable = || Error::new(ErrorKind::Unavailable, "connection refused");
+        if partitioned.contains(&self.from) || partitioned.contains(&self.to) {
+            return Err(unavailable());
         }
-        self.hub.members.lock().get(&self.to).cloned().ok_or_else(away)
+        self.network.members.lock().get(&self.to).cloned().ok_or_else(unavailable)
     }
 }
 
-macro_rules! pass_on {
+macro_rules! forward_rpcs {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
         #[async_trait::async_trait]
-        impl Metadata for Line {
+        impl Metadata for TestConnection {
             $(async fn $method(&self, request: pb::$request) -> Result<pb::$response, Error> {
-                let answer = self.reach()?.$method(request).await;
+                let response = self.connect()?.$method(request).await;
                 // A partition also drops responses.
-                self.reach()?;
-                answer
+                self.connect()?;
+                response
             })*
 
             async fn watch(
                 &self,
                 request: pb::WatchRequest,
             ) -> Result<tricord_wire::ResponseStream<pb::ShardMap>, Error> {
-                self.reach()?.watch(request).await
+                self.connect()?.watch(request).await
             }
         }
     };
 }
-pass_on! {
+forward_rpcs! {
     register(RegisterRequest) -> RegisterResponse;
     heartbeat(HeartbeatRequest) -> HeartbeatResponse;
     visit(HeartbeatRequest) -> HeartbeatResponse;
@@ -98,15 +102,15 @@ pass_on! {
 }
 
 /// A set of members with their data directories.
-struct Scene {
-    hub: Arc<Hub>,
+struct Fixture {
+    network: Arc<TestNetwork>,
     dirs: HashMap<String, TempDir>,
-    stops: HashMap<String, Shutdown>,
+    shutdowns: HashMap<String, Shutdown>,
 }
 
 const MEMBERS: [&str; 3] = ["m1:1", "m2:1", "m3:1"];
 
-fn quick(dir: &Path, advertise: &str) -> Config {
+fn fast_config(dir: &Path, advertise: &str) -> Config {
     Config {
         data_dir: dir.to_owned(),
         advertise: advertise.to_owned(),
@@ -119,53 +123,53 @@ fn quick(dir: &Path, advertise: &str) -> Config {
     }
 }
 
-impl Scene {
+impl Fixture {
     async fn empty(members: &[&str]) -> Self {
-        let mut scene = Self { hub: Arc::default(), dirs: HashMap::new(), stops: HashMap::new() };
+        let mut fixture = Self { network: Arc::default(), dirs: HashMap::new(), shutdowns: HashMap::new() };
         for member in members {
-            scene.dirs.insert((*member).to_owned(), tempfile::tempdir().unwrap());
-            scene.start(member).await;
+            fixture.dirs.insert((*member).to_owned(), tempfile::tempdir().unwrap());
+            fixture.start(member).await;
         }
-        scene
+        fixture
     }
 
     async fn bootstrapped() -> Self {
-        let scene = Self::empty(&MEMBERS).await;
-        scene.client().init(request(&MEMBERS), LIMIT).await.unwrap();
-        scene
+        let fixture = Self::empty(&MEMBERS).await;
+        fixture.client().init(request(&MEMBERS), TIMEOUT).await.unwrap();
+        fixture
     }
 
     async fn start(&mut self, member: &str) {
-        let config = quick(self.dirs[member].path(), member);
+        let config = fast_config(self.dirs[member].path(), member);
         let shutdown = Shutdown::new();
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         // The store of a member that was just stopped may still be closing.
         let started = loop {
-            let dial = Arc::new(HubDial { hub: self.hub.clone(), from: member.to_owned() });
-            let deps = Deps { dial, metrics: Metrics::new() };
+            let dial = Arc::new(TestDialer { network: self.network.clone(), from: member.to_owned() });
+            let deps = MemberDeps { dial, metrics: Metrics::new() };
             match start(config.clone(), deps, shutdown.clone()).await {
                 Ok(started) => break started,
                 Err(error) if Instant::now() > deadline => panic!("{error}"),
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         };
-        self.hub.members.lock().insert(member.to_owned(), started);
-        self.stops.insert(member.to_owned(), shutdown);
+        self.network.members.lock().insert(member.to_owned(), started);
+        self.shutdowns.insert(member.to_owned(), shutdown);
     }
 
     fn stop(&mut self, member: &str) {
-        self.hub.members.lock().remove(member);
-        self.stops.remove(member).unwrap().trigger();
+        self.network.members.lock().remove(member);
+        self.shutdowns.remove(member).unwrap().trigger();
     }
 
-    fn client(&self) -> Cluster {
+    fn client(&self) -> ClusterHandle {
         let addresses: Vec<String> = MEMBERS.iter().map(|member| (*member).to_owned()).collect();
-        let dial = Arc::new(HubDial { hub: self.hub.clone(), from: "client".to_owned() });
-        Cluster::with_dialer(&addresses, dial).unwrap()
+        let dial = Arc::new(TestDialer { network: self.network.clone(), from: "client".to_owned() });
+        ClusterHandle::with_dialer(&addresses, dial).unwrap()
     }
 
-    async fn leader(&self, cluster: &Cluster) -> String {
-        let status = cluster.status(LIMIT).await.unwrap();
+    async fn leader(&self, cluster: &ClusterHandle) -> String {
+        let status = cluster.status(TIMEOUT).await.unwrap();
         status.members.into_iter().find(|member| member.member == status.leader).unwrap().rpc
     }
 }
@@ -176,16 +180,16 @@ fn request(members: &[&str]) -> pb::InitRequest {
 }
 
 /// A data node that only registers and sends heartbeats.
-struct Node {
-    identity: Identity,
-    heartbeat: Heartbeat,
+struct FakeDataNode {
+    identity: NodeIdentity,
+    heartbeat: HeartbeatHandle,
 }
 
-impl Node {
-    async fn new(cluster: &Cluster, name: &str) -> Self {
+impl FakeDataNode {
+    async fn new(cluster: &ClusterHandle, name: &str) -> Self {
         let address = NodeAddress { role: "querier".into(), rpc: format!("{name}:1"), ..Default::default() };
-        let identity = cluster.register(None, &address, LIMIT).await.unwrap();
-        let heartbeat = cluster.start_heartbeat(&identity, &address, Report::default).unwrap();
+        let identity = cluster.register(None, &address, TIMEOUT).await.unwrap();
+        let heartbeat = cluster.start_heartbeat(&identity, &address, HeartbeatReport::default).unwrap();
         Self { identity, heartbeat }
     }
 
@@ -194,39 +198,39 @@ impl Node {
     }
 }
 
-async fn three_nodes(cluster: &Cluster) -> Vec<Node> {
+async fn three_nodes(cluster: &ClusterHandle) -> Vec<FakeDataNode> {
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
-        nodes.push(Node::new(cluster, name).await);
+        nodes.push(FakeDataNode::new(cluster, name).await);
     }
     nodes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_member_births_itself_once_and_remembers() {
+async fn single_member_bootstraps_once_and_persists() {
     let dir = tempfile::tempdir().unwrap();
     let config = Config { shards: 4, ..Config::single(dir.path().to_owned()) };
     let mut cluster_ids = Vec::new();
     let mut map_versions = Vec::new();
     for _ in 0..2 {
         let shutdown = Shutdown::new();
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         let member = loop {
-            match start(config.clone(), Deps::new(Metrics::new()), shutdown.clone()).await {
+            match start(config.clone(), MemberDeps::new(Metrics::new()), shutdown.clone()).await {
                 Ok(member) => break member,
                 Err(error) if Instant::now() > deadline => panic!("{error}"),
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         };
-        let cluster = Cluster::local(member.clone()).unwrap();
+        let cluster = ClusterHandle::local(member.clone()).unwrap();
         let address = NodeAddress { role: "all".into(), rpc: "127.0.0.1:7301".into(), ..Default::default() };
-        let identity = cluster.register(Some(&dir.path().join("node")), &address, LIMIT).await.unwrap();
+        let identity = cluster.register(Some(&dir.path().join("node")), &address, TIMEOUT).await.unwrap();
         assert_eq!(identity.node_id, NodeId(1));
-        let map = cluster.wait_ready(LIMIT).await.unwrap();
+        let map = cluster.wait_ready(TIMEOUT).await.unwrap();
         assert_eq!(map.shards.len(), 4);
         assert!(map.shards.iter().all(|shard| shard.in_sync == [NodeId(1)] && shard.epoch == Epoch(1)));
         assert_eq!(member.readiness(), Ok(()));
-        let error = cluster.init(request(&["127.0.0.1:7301"]), LIMIT).await.unwrap_err();
+        let error = cluster.init(request(&["127.0.0.1:7301"]), TIMEOUT).await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::Conflict, "{error}");
         cluster_ids.push(map.cluster_id.clone());
         map_versions.push(map.version);
@@ -237,66 +241,67 @@ async fn a_single_member_births_itself_once_and_remembers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_wait_for_their_bootstrap_and_agree_on_one_cluster() {
-    let scene = Scene::empty(&MEMBERS).await;
-    let cluster = scene.client();
+async fn members_wait_for_init_and_form_one_cluster() {
+    let fixture = Fixture::empty(&MEMBERS).await;
+    let cluster = fixture.client();
     let address = NodeAddress { role: "querier".into(), rpc: "a:1".into(), ..Default::default() };
     let early = cluster.register(None, &address, Duration::from_millis(200)).await.unwrap_err();
     assert_eq!(early.message, "no cluster yet: run `tricord cluster init` once");
-    let born = cluster.init(request(&MEMBERS), LIMIT).await.unwrap();
+    let created = cluster.init(request(&MEMBERS), TIMEOUT).await.unwrap();
     for member in MEMBERS {
-        let member = scene.hub.members.lock()[member].clone();
+        let member = fixture.network.members.lock()[member].clone();
         let mut states = member.states.subscribe();
-        let state = timeout_wait(&mut states, |state| state.is_bootstrapped()).await;
-        assert_eq!(state.cluster_id, born.cluster_id);
+        let state = wait_for_state(&mut states, |state| state.is_bootstrapped()).await;
+        assert_eq!(state.cluster_id, created.cluster_id);
     }
-    let again = cluster.init(request(&MEMBERS), LIMIT).await.unwrap_err();
+    let again = cluster.init(request(&MEMBERS), TIMEOUT).await.unwrap_err();
     assert_eq!(again.kind, ErrorKind::Conflict);
 }
 
-async fn timeout_wait(
-    states: &mut channel::Receiver<Arc<State>>,
-    wanted: impl Fn(&State) -> bool,
-) -> Arc<State> {
-    tokio::time::timeout(LIMIT, states.wait_for(|state| wanted(state))).await.unwrap().unwrap().clone()
+async fn wait_for_state(
+    states: &mut channel::Receiver<Arc<ClusterState>>,
+    predicate: impl Fn(&ClusterState) -> bool,
+) -> Arc<ClusterState> {
+    tokio::time::timeout(TIMEOUT, states.wait_for(|state| predicate(state))).await.unwrap().unwrap().clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bootstrap_that_failed_half_way_goes_on_where_it_was() {
-    let mut scene = Scene::empty(&MEMBERS).await;
-    scene.stop("m3:1");
-    let member = scene.hub.members.lock()["m1:1"].clone();
+async fn interrupted_bootstrap_resumes() {
+    let mut fixture = Fixture::empty(&MEMBERS).await;
+    fixture.stop("m3:1");
+    let member = fixture.network.members.lock()["m1:1"].clone();
     let error = member.init(request(&MEMBERS)).await.unwrap_err();
-    assert!(error.message.contains("m3:1 does not answer"), "{error}");
-    assert!(member.group().is_none(), "nothing is begun before all have answered");
+    assert!(error.message.contains("m3:1 is unreachable"), "{error}");
+    assert!(member.group().is_none(), "nothing may be written before all members respond");
     // Simulate a crash after the member stored its own identity.
     let members = MEMBERS.map(str::to_owned).to_vec();
-    let bootstrap = Bootstrap { cluster_id: "half".into(), shards: 8, replicas: 3, min_insync: 2, members };
-    member.adopt(MemberIdentity::first(0, &bootstrap, None)).await.unwrap();
+    let bootstrap =
+        BootstrapParams { cluster_id: "half".into(), shards: 8, replicas: 3, min_insync: 2, members };
+    member.adopt_identity(MemberIdentity::initial(0, &bootstrap, None)).await.unwrap();
     let other = pb::InitRequest { shards: 99, ..request(&MEMBERS) };
     assert_eq!(member.init(other).await.unwrap_err().kind, ErrorKind::Conflict);
     drop(member);
-    scene.start("m3:1").await;
-    let elsewhere = scene.hub.members.lock()["m2:1"].clone();
-    let error = elsewhere.init(request(&MEMBERS)).await.unwrap_err();
-    assert!(error.message.contains("began earlier"), "{error}");
-    let member = scene.hub.members.lock()["m1:1"].clone();
-    let born = member.init(request(&MEMBERS)).await.unwrap();
-    assert_eq!((member.state().cluster_id.as_str(), born.cluster_id.as_str()), ("half", "half"));
+    fixture.start("m3:1").await;
+    let other_member = fixture.network.members.lock()["m2:1"].clone();
+    let error = other_member.init(request(&MEMBERS)).await.unwrap_err();
+    assert!(error.message.contains("unfinished earlier attempt"), "{error}");
+    let member = fixture.network.members.lock()["m1:1"].clone();
+    let created = member.init(request(&MEMBERS)).await.unwrap();
+    assert_eq!((member.state().cluster_id.as_str(), created.cluster_id.as_str()), ("half", "half"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_node_loses_its_primaries_and_gets_its_copies_back() {
-    let scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn dead_node_fails_over_and_rejoins() {
+    let fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let mut nodes = three_nodes(&cluster).await;
-    let map = cluster.wait_ready(LIMIT).await.unwrap();
+    let map = cluster.wait_ready(TIMEOUT).await.unwrap();
     assert!(map.shards.iter().all(|shard| shard.in_sync.len() == 3));
     let dead = nodes.remove(0);
     let id = dead.id();
     drop(dead.heartbeat);
     let map = cluster
-        .wait_for(LIMIT, |map| {
+        .wait_for(TIMEOUT, |map| {
             map.shards.iter().all(|shard| shard.primary.is_some_and(|primary| primary != id))
         })
         .await
@@ -306,28 +311,28 @@ async fn a_dead_node_loses_its_primaries_and_gets_its_copies_back() {
     // The node returns with the same identity. Its replicas rejoin, and the primary proposes them for the
     // in-sync set.
     let address = NodeAddress { role: "querier".into(), rpc: "a:1".into(), ..Default::default() };
-    let _heartbeat = cluster.start_heartbeat(&dead.identity, &address, Report::default).unwrap();
+    let _heartbeat = cluster.start_heartbeat(&dead.identity, &address, HeartbeatReport::default).unwrap();
     let shard = moved.shard;
     let joined =
         |map: &tricord_routing::ShardMap| map.shard(shard).is_some_and(|shard| shard.joining.contains(&id));
-    let map = cluster.wait_for(LIMIT, joined).await.unwrap();
+    let map = cluster.wait_for(TIMEOUT, joined).await.unwrap();
     let config = map.shard(shard).unwrap().clone();
     let mut proposed = config.clone();
     proposed.joining.clear();
     proposed.in_sync.push(id);
-    let proposal = cluster.propose(config.primary.unwrap(), config.epoch, &proposed, LIMIT).await.unwrap();
+    let proposal = cluster.propose(config.primary.unwrap(), config.epoch, &proposed, TIMEOUT).await.unwrap();
     assert!(proposal.accepted, "{}", proposal.message);
-    let lost = cluster.propose(config.primary.unwrap(), config.epoch, &config, LIMIT).await.unwrap();
+    let lost = cluster.propose(config.primary.unwrap(), config.epoch, &config, TIMEOUT).await.unwrap();
     assert!(!lost.accepted);
     assert_eq!(lost.config, proposal.config);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_goodbye_fails_over_before_the_lease_ends() {
-    let scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn graceful_shutdown_fails_over_before_lease_expires() {
+    let fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let mut nodes = three_nodes(&cluster).await;
-    cluster.wait_ready(LIMIT).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let leaving = nodes.remove(0);
     let id = leaving.id();
     leaving.heartbeat.stop().await;
@@ -336,106 +341,106 @@ async fn a_goodbye_fails_over_before_the_lease_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_does_not_answer_the_leader_is_told() {
-    let mut scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
-    let leader = scene.leader(&cluster).await;
-    let away = MEMBERS.into_iter().find(|member| *member != leader).unwrap();
-    scene.stop(away);
-    let deadline = Instant::now() + LIMIT;
+async fn status_reports_unresponsive_member() {
+    let mut fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
+    let leader = fixture.leader(&cluster).await;
+    let stopped = MEMBERS.into_iter().find(|member| *member != leader).unwrap();
+    fixture.stop(stopped);
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let members = cluster.status(LIMIT).await.unwrap().members;
+        let members = cluster.status(TIMEOUT).await.unwrap().members;
         let age = |rpc: &str| members.iter().find(|member| member.rpc == rpc).unwrap().heard_age_ms;
-        let other = MEMBERS.into_iter().find(|member| *member != leader && *member != away).unwrap();
-        let (silent, quick) = (age(away), age(other).unwrap());
-        if age(&leader) == Some(0) && silent.is_none_or(|ms| ms > 1_000) && quick < 1_000 {
+        let other = MEMBERS.into_iter().find(|member| *member != leader && *member != stopped).unwrap();
+        let (silent, responsive) = (age(stopped), age(other).unwrap());
+        if age(&leader) == Some(0) && silent.is_none_or(|ms| ms > 1_000) && responsive < 1_000 {
             return;
         }
-        assert!(Instant::now() < deadline, "{away} {silent:?} ms, {other} {quick} ms");
+        assert!(Instant::now() < deadline, "{stopped} {silent:?} ms, {other} {responsive} ms");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_map_outlives_its_leader() {
-    let mut scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn shard_map_survives_leader_failure() {
+    let mut fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let _nodes = three_nodes(&cluster).await;
-    let before = cluster.wait_ready(LIMIT).await.unwrap();
-    let leader = scene.leader(&cluster).await;
-    scene.stop(&leader);
-    let next = scene.leader(&cluster).await;
+    let before = cluster.wait_ready(TIMEOUT).await.unwrap();
+    let leader = fixture.leader(&cluster).await;
+    fixture.stop(&leader);
+    let next = fixture.leader(&cluster).await;
     assert_ne!(next, leader);
     let after = cluster.map();
-    assert_eq!(after.shards, before.shards, "a new leader moves nothing while all nodes live");
+    assert_eq!(after.shards, before.shards, "a new leader must not move shards while all nodes are alive");
     // Two of three members can still commit changes, and the third catches up when it returns.
     let config = after.shards[0].clone();
     let mut proposed = config.clone();
     proposed.in_sync.retain(|node| Some(*node) == config.primary || *node == NodeId(1) || *node == NodeId(2));
     proposed.in_sync.truncate(2);
     proposed.primary = proposed.in_sync.first().copied();
-    let proposal = cluster.propose(config.primary.unwrap(), config.epoch, &proposed, LIMIT).await.unwrap();
+    let proposal = cluster.propose(config.primary.unwrap(), config.epoch, &proposed, TIMEOUT).await.unwrap();
     assert!(proposal.accepted, "{}", proposal.message);
-    scene.start(&leader).await;
-    let member = scene.hub.members.lock()[&leader].clone();
+    fixture.start(&leader).await;
+    let member = fixture.network.members.lock()[&leader].clone();
     let mut states = member.states.subscribe();
-    timeout_wait(&mut states, |state| state.shards.first().is_some_and(|shard| shard.epoch > config.epoch))
+    wait_for_state(&mut states, |state| state.shards.first().is_some_and(|shard| shard.epoch > config.epoch))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_members_restart_with_everything() {
-    let mut scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn state_survives_restart_of_all_members() {
+    let mut fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let nodes = three_nodes(&cluster).await;
-    let before = cluster.wait_ready(LIMIT).await.unwrap();
+    let before = cluster.wait_ready(TIMEOUT).await.unwrap();
     for member in MEMBERS {
-        scene.stop(member);
+        fixture.stop(member);
     }
     assert_eq!(cluster.map().shards, before.shards, "the last map stays in use");
     for member in MEMBERS {
-        scene.start(member).await;
+        fixture.start(member).await;
     }
-    let fresh = scene.client();
-    let after = fresh.wait_ready(LIMIT).await.unwrap();
+    let fresh = fixture.client();
+    let after = fresh.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!((&after.shards, &after.cluster_id), (&before.shards, &before.cluster_id));
-    assert_eq!(nodes.iter().map(Node::id).collect::<Vec<_>>(), [NodeId(1), NodeId(2), NodeId(3)]);
-    assert_eq!(Node::new(&fresh, "d").await.id(), NodeId(4), "ids are not given twice");
+    assert_eq!(nodes.iter().map(FakeDataNode::id).collect::<Vec<_>>(), [NodeId(1), NodeId(2), NodeId(3)]);
+    assert_eq!(FakeDataNode::new(&fresh, "d").await.id(), NodeId(4), "node IDs must not be reused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_was_cut_off_neither_decides_nor_passes_its_map_off_as_current() {
-    let scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn partitioned_leader_rejects_heartbeats_and_watches() {
+    let fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let _nodes = three_nodes(&cluster).await;
-    cluster.wait_ready(LIMIT).await.unwrap();
-    let old = scene.leader(&cluster).await;
-    scene.hub.cut.lock().insert(old.clone());
-    let member = scene.hub.members.lock()[&old].clone();
-    let deadline = Instant::now() + LIMIT;
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    let old = fixture.leader(&cluster).await;
+    fixture.network.partitioned.lock().insert(old.clone());
+    let member = fixture.network.members.lock()[&old].clone();
+    let deadline = Instant::now() + TIMEOUT;
     while member.readiness().is_ok() {
-        assert!(Instant::now() < deadline, "the cut-off leader still believes in itself");
+        assert!(Instant::now() < deadline, "the partitioned leader is still ready");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let beat = pb::HeartbeatRequest { node: 1, ..Default::default() };
-    assert_eq!(member.heartbeat(beat).await.unwrap_err().kind, ErrorKind::NotServing);
+    let request = pb::HeartbeatRequest { node: 1, ..Default::default() };
+    assert_eq!(member.heartbeat(request).await.unwrap_err().kind, ErrorKind::NotServing);
     let mut maps = member.watch(pb::WatchRequest::default()).await.unwrap();
     assert!(futures::StreamExt::next(&mut maps).await.unwrap().is_err());
     // The other members elect a new leader, which the old leader follows after the partition heals.
-    let new = scene.leader(&cluster).await;
+    let new = fixture.leader(&cluster).await;
     assert_ne!(new, old);
-    assert!(cluster.map().nodes.iter().all(|node| node.alive), "nobody died of the change of leaders");
-    scene.hub.cut.lock().clear();
+    assert!(cluster.map().nodes.iter().all(|node| node.alive), "the leader change must not mark nodes dead");
+    fixture.network.partitioned.lock().clear();
     while member.readiness().is_err() {
-        assert!(Instant::now() < deadline, "the old leader does not come back");
+        assert!(Instant::now() < deadline, "the old leader did not rejoin");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_for_another_member_or_cluster_are_refused() {
-    let scene = Scene::bootstrapped().await;
-    let member = scene.hub.members.lock()["m2:1"].clone();
+async fn rejects_messages_for_another_member_or_cluster() {
+    let fixture = Fixture::bootstrapped().await;
+    let member = fixture.network.members.lock()["m2:1"].clone();
     let cluster_id = member.group().unwrap().identity().bootstrap.cluster_id.clone();
     let vote = |to_member, cluster_id: &str| pb::RaftRequest {
         kind: pb::raft_request::Kind::Vote.into(),
@@ -445,41 +450,41 @@ async fn messages_for_another_member_or_cluster_are_refused() {
     };
     for (to, cluster) in [(1, cluster_id.as_str()), (2, "other")] {
         let error = member.raft(vote(to, cluster)).await.unwrap_err();
-        assert!(error.message.contains("another one is meant"), "{error}");
+        assert!(error.message.contains("wrong recipient"), "{error}");
     }
     // The recipient is correct, but the body is not a vote request.
     let error = member.raft(vote(2, &cluster_id)).await.unwrap_err();
     assert!(error.message.starts_with("raft message:"), "{error}");
-    let cluster = scene.client();
-    let beat = pb::HeartbeatRequest { node: 1, cluster_id: "other".into(), ..Default::default() };
-    let leader = scene.leader(&cluster).await;
-    let leader = scene.hub.members.lock()[&leader].clone();
-    assert_eq!(leader.heartbeat(beat).await.unwrap_err().kind, ErrorKind::Invalid);
+    let cluster = fixture.client();
+    let request = pb::HeartbeatRequest { node: 1, cluster_id: "other".into(), ..Default::default() };
+    let leader = fixture.leader(&cluster).await;
+    let leader = fixture.network.members.lock()[&leader].clone();
+    assert_eq!(leader.heartbeat(request).await.unwrap_err().kind, ErrorKind::Invalid);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_tells_how_much_is_left() {
-    let scene = Scene::bootstrapped().await;
-    let cluster = scene.client();
+async fn drain_reports_remaining_replicas() {
+    let fixture = Fixture::bootstrapped().await;
+    let cluster = fixture.client();
     let nodes = three_nodes(&cluster).await;
-    cluster.wait_ready(LIMIT).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let drain = |node: NodeId, undo, allow_fewer_copies| {
-        cluster.drain(pb::DrainRequest { node: node.0, undo, allow_fewer_copies }, LIMIT)
+        cluster.drain(pb::DrainRequest { node: node.0, undo, allow_fewer_copies }, TIMEOUT)
     };
     assert_eq!(drain(NodeId(99), false, true).await.unwrap_err().kind, ErrorKind::NotFound);
     // Two nodes satisfy `min_insync` but cannot hold three replicas, so the drain requires
     // `allow_fewer_copies`.
     let id = nodes[0].id();
-    let refused = drain(id, false, false).await.unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::Conflict, "{refused}");
-    assert!(refused.message.contains("left with 2"), "{refused}");
+    let error = drain(id, false, false).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Conflict, "{error}");
+    assert!(error.message.contains("left with 2"), "{error}");
     assert!(cluster.map().nodes.iter().all(|node| !node.draining));
     drain(id, false, true).await.unwrap();
-    cluster.wait_for(LIMIT, |map| map.shards.iter().all(|shard| !shard.holds(id))).await.unwrap();
+    cluster.wait_for(TIMEOUT, |map| map.shards.iter().all(|shard| !shard.has_replica(id))).await.unwrap();
     let done = drain(id, false, false).await.unwrap();
     assert_eq!((done.remaining, done.waits_for.as_str()), (0, ""));
     // A second drain would leave a single node, but writes need two.
     assert_eq!(drain(nodes[1].id(), false, true).await.unwrap_err().kind, ErrorKind::Invalid);
     drain(id, true, false).await.unwrap();
-    cluster.wait_for(LIMIT, |map| map.shards.iter().all(|shard| shard.holds(id))).await.unwrap();
+    cluster.wait_for(TIMEOUT, |map| map.shards.iter().all(|shard| shard.has_replica(id))).await.unwrap();
 }

@@ -6,10 +6,10 @@
 
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use crate::raft::{Group, Identity};
+use super::MetadataMember;
+use crate::raft::{MemberIdentity, RaftGroup};
 
-impl Member {
+impl MetadataMember {
     /// Whether this member creates clusters automatically and its cluster has never assigned a shard to a
     /// data node.
     pub(super) fn is_cluster_unused(&self) -> bool {
@@ -22,25 +22,29 @@ impl Member {
     /// The error for a caller from another cluster. It is retryable, so that data nodes keep running and
     /// `tricord cluster recover` can read their shard map.
     pub(super) fn unused_cluster_error(&self, caller_cluster_id: &str) -> Error {
-        let text = format!(
+        let message = format!(
             "the caller belongs to cluster {caller_cluster_id}, but this metadata member belongs to the new, empty cluster \
              {}; if the metadata disks were lost, run `tricord cluster recover`",
             self.state().cluster_id
         );
-        Error::new(ErrorKind::Unavailable, text)
+        Error::new(ErrorKind::Unavailable, message)
     }
 
     /// Stops `group` and replaces everything on the disk with `identity`. The caller holds `membership_lock`
     /// and opens the new group.
-    pub(super) async fn discard_cluster(&self, group: &Group, identity: &Identity) -> Result<(), Error> {
+    pub(super) async fn discard_cluster(
+        &self,
+        group: &RaftGroup,
+        identity: &MemberIdentity,
+    ) -> Result<(), Error> {
         tracing::warn!(
             discarded = group.identity().bootstrap.cluster_id,
             recovered = identity.bootstrap.cluster_id,
             "discarding an unused cluster to recover the original cluster"
         );
         group.stop().await;
-        self.controller.lock().rest();
-        self.rulers.lock().rest();
+        self.controller.lock().step_down();
+        self.ruler_leases.lock().step_down();
         self.disk.reset(identity)
     }
 }

@@ -13,88 +13,97 @@ use tricord_runtime::GaugeGuard;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::Member;
-use crate::raft::Group;
-use crate::state::State;
+use super::MetadataMember;
+use crate::raft::RaftGroup;
+use crate::state::ClusterState;
 
 /// Interval at which an unchanged map version is confirmed.
-const CONFIRM: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of one watch stream.
-struct Follower {
-    states: watch::Receiver<Arc<State>>,
-    group: Arc<Group>,
+struct MapWatcher {
+    states: watch::Receiver<Arc<ClusterState>>,
+    group: Arc<RaftGroup>,
     shutdown: tricord_runtime::Shutdown,
     /// The newest map version that the client has.
     version: u64,
     /// The rules revision that was last sent to the client.
-    rules: u64,
-    greeted: bool,
-    _counted: GaugeGuard,
+    rules_revision: u64,
+    sent_first_message: bool,
+    _watch_gauge: GaugeGuard,
 }
 
-impl Member {
-    pub(super) fn follow(&self, request: &pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error> {
-        self.note_call(&request.cluster_id, None);
-        self.give_way(&request.cluster_id, request.version)?;
-        let follower = Follower {
+impl MetadataMember {
+    pub(super) fn watch_map(
+        &self,
+        request: &pb::WatchRequest,
+    ) -> Result<ResponseStream<pb::ShardMap>, Error> {
+        self.record_foreign_call(&request.cluster_id, None);
+        self.step_down_if_superseded(&request.cluster_id, request.version)?;
+        let watcher = MapWatcher {
             states: self.states.subscribe(),
-            group: self.joined()?,
+            group: self.require_group()?,
             shutdown: self.shutdown.clone(),
             version: request.version,
-            rules: 0,
-            greeted: false,
-            _counted: GaugeGuard::new(&self.metrics.watches),
+            rules_revision: 0,
+            sent_first_message: false,
+            _watch_gauge: GaugeGuard::new(&self.metrics.watches),
         };
-        Ok(stream::unfold(Some(follower), next).boxed())
+        Ok(stream::unfold(Some(watcher), next_stream_item).boxed())
     }
 }
 
 /// Returns the next stream item. The stream ends after an error, and the client then connects to another
 /// member.
-async fn next(follower: Option<Follower>) -> Option<(Result<pb::ShardMap, Error>, Option<Follower>)> {
-    let mut follower = follower?;
-    match follower.next().await {
-        Ok(map) => Some((Ok(map), Some(follower))),
+async fn next_stream_item(
+    watcher: Option<MapWatcher>,
+) -> Option<(Result<pb::ShardMap, Error>, Option<MapWatcher>)> {
+    let mut watcher = watcher?;
+    match watcher.next_message().await {
+        Ok(map) => Some((Ok(map), Some(watcher))),
         Err(error) => Some((Err(error), None)),
     }
 }
 
-impl Follower {
-    async fn next(&mut self) -> Result<pb::ShardMap, Error> {
-        if self.greeted {
-            let is_news =
-                |state: &Arc<State>| state.version > self.version || state.rules.revision > self.rules;
-            let newer = self.states.wait_for(is_news);
+impl MapWatcher {
+    async fn next_message(&mut self) -> Result<pb::ShardMap, Error> {
+        if self.sent_first_message {
+            let has_changed = |state: &Arc<ClusterState>| {
+                state.version > self.version || state.rules.revision > self.rules_revision
+            };
+            let newer = self.states.wait_for(has_changed);
             tokio::select! {
-                () = self.shutdown.cancelled() => return Err(away("this metadata member stops")),
+                () = self.shutdown.cancelled() => return Err(unavailable("this metadata member is shutting down")),
                 // The code below handles both a new state and a timeout.
-                _ = timeout(CONFIRM, newer) => {}
+                _ = timeout(KEEPALIVE_INTERVAL, newer) => {}
             }
         }
         // A partitioned member must not confirm a map that may be stale.
-        if !self.group.leadership().current {
-            return Err(away("this metadata member knows no leader"));
+        if !self.group.leader_status().has_leader {
+            return Err(unavailable("this metadata member has no known leader"));
         }
         let state = self.states.borrow_and_update().clone();
         if !state.is_bootstrapped() {
-            return Err(away("the cluster is being created"));
+            return Err(unavailable("the cluster is being created"));
         }
-        self.greeted = true;
-        self.rules = state.rules.revision;
+        self.sent_first_message = true;
+        self.rules_revision = state.rules.revision;
         if state.version > self.version {
             self.version = state.version;
-            return Ok(pb::ShardMap { rules_revision: self.rules, ..convert::map_to_proto(&state.map()) });
+            return Ok(pb::ShardMap {
+                rules_revision: self.rules_revision,
+                ..convert::map_to_proto(&state.map())
+            });
         }
         Ok(pb::ShardMap {
             version: state.version,
             cluster_id: state.cluster_id.clone(),
-            rules_revision: self.rules,
+            rules_revision: self.rules_revision,
             ..Default::default()
         })
     }
 }
 
-fn away(text: &str) -> Error {
-    Error::new(ErrorKind::Unavailable, text)
+fn unavailable(message: &str) -> Error {
+    Error::new(ErrorKind::Unavailable, message)
 }

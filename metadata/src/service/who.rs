@@ -10,21 +10,21 @@ use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::proto::metadata::{RaftRequest, RaftResponse};
 use tricord_wire::{Error, ErrorKind};
 
-use super::Member;
-use crate::raft::Timing;
+use super::MetadataMember;
+use crate::raft::RaftTiming;
 
 /// Timeout for an identity query.
-const WHO_TIMEOUT: Duration = Duration::from_secs(3);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time after which a recorded call from an existing cluster expires.
-const CALL_COUNTS: Duration = Duration::from_secs(15);
+const CALL_TTL: Duration = Duration::from_secs(15);
 /// Prefix of the error with which a member without an identity responds to requests. Processes of other
 /// versions match it, so it must not change.
 const NO_CLUSTER: &str = "no cluster yet";
 
 /// A call from an existing cluster to a process that has no identity.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
-    at: Instant,
+pub(super) struct ForeignClusterCall {
+    received_at: Instant,
     cluster_id: String,
     /// The intended recipient of a Raft message, or `None` if the caller was not a member.
     member: Option<u64>,
@@ -32,72 +32,81 @@ pub(super) struct Call {
 
 /// The result of an identity query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum PeerIdentity {
     /// The process has no identity, and no cluster is calling it.
-    Nobody,
+    Empty,
     /// The process has no identity, but the cluster with this ID expects a member at its address.
-    Lost(String),
+    LostDisk(String),
     /// A member. If `unused` is set, a recovery may discard its cluster.
-    Member { member: u64, cluster_id: String, born: bool, unused: bool },
+    Member { member: u64, cluster_id: String, bootstrapped: bool, unused: bool },
 }
 
-impl Member {
+impl MetadataMember {
     /// Records a call from cluster `cluster_id` if this process has no identity.
-    pub(super) fn note_call(&self, cluster_id: &str, member: Option<u64>) {
+    pub(super) fn record_foreign_call(&self, cluster_id: &str, member: Option<u64>) {
         if cluster_id.is_empty() || self.group().is_some() {
             return;
         }
-        let mut call = self.call.lock();
+        let mut call = self.foreign_call.lock();
         // Only calls from members name the recipient, so keep that ID when a data node calls.
-        let known =
-            call.as_ref().filter(|call| call.at.elapsed() < CALL_COUNTS && call.cluster_id == cluster_id);
-        let member = member.or_else(|| known.and_then(|call| call.member));
-        let is_news = known.is_none_or(|call| call.member != member);
-        *call = Some(Call { at: Instant::now(), cluster_id: cluster_id.to_owned(), member });
+        let previous = call
+            .as_ref()
+            .filter(|call| call.received_at.elapsed() < CALL_TTL && call.cluster_id == cluster_id);
+        let member = member.or_else(|| previous.and_then(|call| call.member));
+        let has_changed = previous.is_none_or(|call| call.member != member);
+        *call = Some(ForeignClusterCall {
+            received_at: Instant::now(),
+            cluster_id: cluster_id.to_owned(),
+            member,
+        });
         drop(call);
-        if is_news && let Some(lost) = self.lost() {
-            tracing::warn!("{lost}");
+        if has_changed && let Some(hint) = self.lost_disk_hint() {
+            tracing::warn!("{hint}");
         }
     }
 
-    fn called(&self) -> Option<Call> {
-        self.call.lock().clone().filter(|call| call.at.elapsed() < CALL_COUNTS)
+    fn recent_foreign_call(&self) -> Option<ForeignClusterCall> {
+        self.foreign_call.lock().clone().filter(|call| call.received_at.elapsed() < CALL_TTL)
     }
 
     /// Returns the ID of the cluster that expects a member at this process's address.
-    pub(super) fn wanted_by(&self) -> Option<String> {
-        self.called().map(|call| call.cluster_id)
+    pub(super) fn calling_cluster(&self) -> Option<String> {
+        self.recent_foreign_call().map(|call| call.cluster_id)
     }
 
     /// Returns instructions for the operator if this process has no identity but a cluster is calling it.
-    pub(super) fn lost(&self) -> Option<String> {
-        let Call { cluster_id, member, .. } = self.called()?;
-        let own = &self.config.advertise;
+    pub(super) fn lost_disk_hint(&self) -> Option<String> {
+        let ForeignClusterCall { cluster_id, member, .. } = self.recent_foreign_call()?;
+        let address = &self.config.advertise;
         Some(match member {
             Some(member) => format!(
-                "cluster {cluster_id} has member {member} at {own}, but this directory is empty: run `tricord cluster \
-                 replace {member} {own} --metadata …` with the addresses of the other members, or, where most of them are \
-                 lost, `tricord cluster recover`"
+                "cluster {cluster_id} expects member {member} at {address}, but its directory is empty; \
+                 run `tricord cluster replace {member} {address} --metadata …` with the addresses of the \
+                 other members, or `tricord cluster recover` if a majority of them is lost"
             ),
             None => format!(
-                "processes of cluster {cluster_id} ask for it at {own}, but this directory is empty: join its metadata \
-                 group (`tricord cluster join`, `replace`), or form it anew where it is lost (`tricord cluster recover`)"
+                "processes of cluster {cluster_id} expect a metadata member at {address}, but its \
+                 directory is empty; add it to the metadata group (`tricord cluster join` or `replace`), \
+                 or run `tricord cluster recover` if the group is lost"
             ),
         })
     }
 
     /// Returns the error for a member without a cluster, with instructions for the operator.
-    pub(super) fn no_cluster(&self) -> Error {
-        let text = match self.lost() {
-            Some(lost) => format!("{NO_CLUSTER} on this metadata member: {lost}"),
+    pub(super) fn no_cluster_error(&self) -> Error {
+        let message = match self.lost_disk_hint() {
+            Some(hint) => format!("{NO_CLUSTER} on this metadata member: {hint}"),
             None => match self.config.create_among.first() {
                 Some(first) => {
-                    format!("{NO_CLUSTER}: {first} creates it once all members that --metadata names answer")
+                    format!(
+                        "{NO_CLUSTER}: {first} creates it as soon as all members listed in --metadata \
+                         respond"
+                    )
                 }
                 None => format!("{NO_CLUSTER}: run `tricord cluster init` once"),
             },
         };
-        Error::new(ErrorKind::Unavailable, text)
+        Error::new(ErrorKind::Unavailable, message)
     }
 
     /// Waits until the members of an existing cluster have had time to call this process.
@@ -105,31 +114,31 @@ impl Member {
     /// If the bootstrap lists other members, they are queried directly and a short wait suffices. If it lists
     /// only this member, the member may have been the leader. No call arrives then until an election, which
     /// starts up to four election timeouts after the last heartbeat.
-    pub(super) async fn listen_first(&self, is_alone: bool) {
-        let Timing { heartbeat_ms, election_ms } = self.timing();
-        let listened_ms = if is_alone { election_ms * 5 } else { heartbeat_ms * 4 };
-        tokio::time::sleep_until((self.started + Duration::from_millis(listened_ms)).into()).await;
+    pub(super) async fn wait_for_foreign_calls(&self, is_only_member: bool) {
+        let RaftTiming { heartbeat_ms, election_ms } = self.timing();
+        let wait_ms = if is_only_member { election_ms * 5 } else { heartbeat_ms * 4 };
+        tokio::time::sleep_until((self.started + Duration::from_millis(wait_ms)).into()).await;
     }
 
     /// Builds the response to an identity query.
-    pub(super) fn say_who(&self) -> RaftResponse {
+    pub(super) fn identity_response(&self) -> RaftResponse {
         match self.group() {
             Some(group) => {
-                let own = group.identity();
-                let born = self.state().is_bootstrapped() || !group.members().is_empty();
-                let cluster_id = own.bootstrap.cluster_id.clone();
+                let identity = group.identity();
+                let bootstrapped = self.state().is_bootstrapped() || !group.members().is_empty();
+                let cluster_id = identity.bootstrap.cluster_id.clone();
                 let (format_level, unused) = (FORMAT_LEVEL, self.is_cluster_unused());
                 RaftResponse {
-                    member: own.member,
+                    member: identity.member,
                     cluster_id,
-                    born,
+                    born: bootstrapped,
                     unused,
                     format_level,
                     ..Default::default()
                 }
             }
             None => RaftResponse {
-                wanted_by: self.wanted_by().unwrap_or_default(),
+                wanted_by: self.calling_cluster().unwrap_or_default(),
                 format_level: FORMAT_LEVEL,
                 ..Default::default()
             },
@@ -140,39 +149,43 @@ impl Member {
     ///
     /// # Errors
     /// `Unavailable` if the process is unreachable.
-    pub(super) async fn who(&self, address: &str) -> Result<Who, Error> {
-        match self.ask_who(address, Kind::Who).await {
-            Ok(answer) if answer.member > 0 => {
-                let RaftResponse { member, cluster_id, born, unused, .. } = answer;
-                Ok(Who::Member { member, cluster_id, born, unused })
+    pub(super) async fn identify(&self, address: &str) -> Result<PeerIdentity, Error> {
+        match self.send_probe(address, Kind::Who).await {
+            Ok(response) if response.member > 0 => {
+                let RaftResponse { member, cluster_id, born: bootstrapped, unused, .. } = response;
+                Ok(PeerIdentity::Member { member, cluster_id, bootstrapped, unused })
             }
-            Ok(answer) if answer.wanted_by.is_empty() => Ok(Who::Nobody),
-            Ok(answer) => Ok(Who::Lost(answer.wanted_by)),
+            Ok(response) if response.wanted_by.is_empty() => Ok(PeerIdentity::Empty),
+            Ok(response) => Ok(PeerIdentity::LostDisk(response.wanted_by)),
             // Older versions do not support the query. Send a vote request without a recipient instead, and
             // inspect the error.
-            Err(error) if error.kind == ErrorKind::Invalid => match self.ask_who(address, Kind::Vote).await {
-                Err(error) if error.message.starts_with(NO_CLUSTER) => Ok(Who::Nobody),
-                Err(error) => Err(Error::new(ErrorKind::Conflict, format!("{address}: {error}"))),
-                Ok(_) => Err(Error::new(ErrorKind::Invalid, format!("{address} answers strangely"))),
-            },
+            Err(error) if error.kind == ErrorKind::Invalid => {
+                match self.send_probe(address, Kind::Vote).await {
+                    Err(error) if error.message.starts_with(NO_CLUSTER) => Ok(PeerIdentity::Empty),
+                    Err(error) => Err(Error::new(ErrorKind::Conflict, format!("{address}: {error}"))),
+                    Ok(_) => {
+                        Err(Error::new(ErrorKind::Invalid, format!("unexpected response from {address}")))
+                    }
+                }
+            }
             Err(error) => Err(error),
         }
     }
 
-    async fn ask_who(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
+    async fn send_probe(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
         let client = self.dial.metadata(address)?;
         let request = RaftRequest { kind: kind.into(), ..Default::default() };
-        match timeout(WHO_TIMEOUT, client.raft(request)).await {
+        match timeout(IDENTIFY_TIMEOUT, client.raft(request)).await {
             Ok(Err(error)) if error.kind == ErrorKind::Invalid => Err(error),
             Ok(Err(error)) if error.message.starts_with(NO_CLUSTER) => Err(error),
-            Ok(Err(error)) => Err(unreachable(address, &error.message)),
-            Ok(answer) => answer,
-            Err(_) => Err(unreachable(address, "no answer in time")),
+            Ok(Err(error)) => Err(unreachable_error(address, &error.message)),
+            Ok(response) => response,
+            Err(_) => Err(unreachable_error(address, "request timed out")),
         }
     }
 }
 
-pub(super) fn unreachable(address: &str, why: &str) -> Error {
-    let text = format!("metadata member {address} does not answer ({why}); start it, then try again");
-    Error::new(ErrorKind::Unavailable, text)
+pub(super) fn unreachable_error(address: &str, reason: &str) -> Error {
+    let message = format!("metadata member {address} is unreachable ({reason}); start it, then retry");
+    Error::new(ErrorKind::Unavailable, message)
 }

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Credential, Right};
+use tricord_model::{Permission, TokenCredential};
 use tricord_wire::ErrorKind;
 
-use super::{Reply, State, refused};
+use super::{ClusterState, CommandReply, rejected};
 
 /// Maximum number of tokens. Every shard map contains all of them.
-const MAX_NAMES: usize = 4096;
+const MAX_TOKENS: usize = 4096;
 /// A token has several secrets so that they can be rotated. The old secret is revoked after all clients use
 /// the new one.
-const MAX_SECRETS: usize = 8;
+const MAX_SECRETS_PER_TOKEN: usize = 8;
 
 /// A change to one token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct CredentialChange {
     /// The tenants that the token may access. Unchanged if empty.
     pub tenants: BTreeSet<String>,
     /// The token's permissions. Unchanged if empty.
-    pub rights: BTreeSet<Right>,
+    pub rights: BTreeSet<Permission>,
     /// A secret to add: its SHA-256 hash and creation time in Unix seconds.
     pub add: Option<(String, i64)>,
     /// A prefix of the hash of a secret to revoke.
@@ -32,87 +32,92 @@ pub struct CredentialChange {
     pub remove: bool,
 }
 
-impl State {
-    pub(super) fn change_credential(&mut self, change: CredentialChange) -> Reply {
+impl ClusterState {
+    pub(super) fn change_credential(&mut self, change: CredentialChange) -> CommandReply {
         let name = change.name.clone();
-        let known = self.credentials.get(&name);
-        let changed = match (known, change.remove) {
-            (None, true) => Err((ErrorKind::NotFound, format!("there is no token {name}"))),
+        let existing = self.credentials.get(&name);
+        let updated = match (existing, change.remove) {
+            (None, true) => Err((ErrorKind::NotFound, format!("token {name} not found"))),
             (Some(_), true) => Ok(None),
-            (None, false) if self.credentials.len() >= MAX_NAMES => {
-                Err((ErrorKind::Limit, format!("there are {MAX_NAMES} tokens already")))
+            (None, false) if self.credentials.len() >= MAX_TOKENS => {
+                Err((ErrorKind::Limit, format!("the limit of {MAX_TOKENS} tokens has been reached")))
             }
-            (known, false) => self.changed(known.cloned().unwrap_or_default(), change).map(Some),
+            (existing, false) => {
+                self.updated_credential(existing.cloned().unwrap_or_default(), change).map(Some)
+            }
         };
-        match changed {
-            Ok(Some(credential)) if self.credentials.get(&name) == Some(&credential) => return Reply::Done,
+        match updated {
+            Ok(Some(credential)) if self.credentials.get(&name) == Some(&credential) => {
+                return CommandReply::Done;
+            }
             Ok(Some(credential)) => drop(self.credentials.insert(name, credential)),
             Ok(None) => drop(self.credentials.remove(&name)),
-            Err((kind, text)) => return refused(kind, text),
+            Err((kind, message)) => return rejected(kind, message),
         }
         self.version += 1;
-        Reply::Done
+        CommandReply::Done
     }
 
-    fn changed(
+    fn updated_credential(
         &self,
-        mut of: Credential,
+        mut credential: TokenCredential,
         change: CredentialChange,
-    ) -> Result<Credential, (ErrorKind, String)> {
+    ) -> Result<TokenCredential, (ErrorKind, String)> {
         let CredentialChange { name, tenants, rights, add, withdraw, .. } = change;
         if !tenants.is_empty() {
-            of.tenants = tenants;
+            credential.tenants = tenants;
         }
         if !rights.is_empty() {
-            of.rights = rights;
+            credential.rights = rights;
         }
-        if let Some(digits) = withdraw {
-            let meant: Vec<String> =
-                of.secrets.keys().filter(|secret| secret.starts_with(&digits)).cloned().collect();
-            match meant.as_slice() {
-                [secret] if of.secrets.len() > 1 => drop(of.secrets.remove(secret)),
+        if let Some(prefix) = withdraw {
+            let matches: Vec<String> =
+                credential.secrets.keys().filter(|secret| secret.starts_with(&prefix)).cloned().collect();
+            match matches.as_slice() {
+                [secret] if credential.secrets.len() > 1 => drop(credential.secrets.remove(secret)),
                 [_] => {
-                    let text =
-                        format!("{digits} is the only secret of token {name}: withdraw the token itself");
-                    return Err((ErrorKind::Conflict, text));
+                    let message =
+                        format!("{prefix} is the only secret of token {name}; revoke the token instead");
+                    return Err((ErrorKind::Conflict, message));
                 }
                 _ => {
-                    let text =
-                        format!("token {name} has no secret, or several, whose hash begins with {digits}");
-                    return Err((ErrorKind::NotFound, text));
+                    let message =
+                        format!("hash prefix {prefix} matches no secret or several secrets of token {name}");
+                    return Err((ErrorKind::NotFound, message));
                 }
             }
         }
-        if let Some((sha256, made_s)) = add {
-            let is_known = |other: &Credential| other.secrets.contains_key(&sha256);
-            if self.credentials.values().any(is_known) {
-                return Err((ErrorKind::Conflict, "this secret is known already".to_owned()));
+        if let Some((sha256, created_s)) = add {
+            let has_secret = |other: &TokenCredential| other.secrets.contains_key(&sha256);
+            if self.credentials.values().any(has_secret) {
+                return Err((ErrorKind::Conflict, "this secret is already in use".to_owned()));
             }
-            if of.secrets.len() >= MAX_SECRETS {
-                let text = format!(
-                    "token {name} has {MAX_SECRETS} secrets already: withdraw those that nobody uses"
+            if credential.secrets.len() >= MAX_SECRETS_PER_TOKEN {
+                let message = format!(
+                    "token {name} has reached the limit of {MAX_SECRETS_PER_TOKEN} secrets; revoke \
+                     unused secrets first"
                 );
-                return Err((ErrorKind::Limit, text));
+                return Err((ErrorKind::Limit, message));
             }
-            of.secrets.insert(sha256, made_s);
+            credential.secrets.insert(sha256, created_s);
         }
-        if of.tenants.is_empty() || of.rights.is_empty() || of.secrets.is_empty() {
-            let text =
-                format!("token {name} is new: say for which tenants it is, and what may be done with it");
-            return Err((ErrorKind::Invalid, text));
+        if credential.tenants.is_empty() || credential.rights.is_empty() || credential.secrets.is_empty() {
+            let message =
+                format!("token {name} is new, so its tenants, permissions and a secret must be specified");
+            return Err((ErrorKind::Invalid, message));
         }
-        Ok(of)
+        Ok(credential)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Command;
+    use crate::state::MetadataCommand;
 
-    fn change(state: &mut State, change: CredentialChange) -> Result<(), String> {
-        match state.apply(Command::Credential(CredentialChange { name: "ci".to_owned(), ..change })) {
-            Reply::Refused { message, .. } => Err(message),
+    fn change(state: &mut ClusterState, change: CredentialChange) -> Result<(), String> {
+        match state.apply(MetadataCommand::Credential(CredentialChange { name: "ci".to_owned(), ..change })) {
+            CommandReply::Rejected { message, .. } => Err(message),
             _ => Ok(()),
         }
     }
@@ -122,24 +127,27 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_changed_one_after_another() {
-        let mut state = State::default();
+    fn rotates_token_secrets() {
+        let mut state = ClusterState::default();
         assert!(change(&mut state, secret("aa1")).unwrap_err().contains("is new"));
         let rights = CredentialChange {
             tenants: ["shop".to_owned()].into(),
-            rights: [Right::Write].into(),
+            rights: [Permission::Write].into(),
             ..secret("aa1")
         };
         change(&mut state, rights.clone()).unwrap();
         change(&mut state, secret("aa2")).unwrap();
-        assert!(change(&mut state, secret("aa2")).unwrap_err().contains("known already"));
+        assert!(change(&mut state, secret("aa2")).unwrap_err().contains("already in use"));
         let withdraw =
-            |digits: &str| CredentialChange { withdraw: Some(digits.to_owned()), ..Default::default() };
+            |prefix: &str| CredentialChange { withdraw: Some(prefix.to_owned()), ..Default::default() };
         assert!(change(&mut state, withdraw("aa")).unwrap_err().contains("several"));
         change(&mut state, withdraw("aa1")).unwrap();
         assert!(change(&mut state, withdraw("aa2")).unwrap_err().contains("only secret"));
-        let now = &state.map().credentials["ci"];
-        assert_eq!((&now.secrets, &now.rights), (&[("aa2".to_owned(), 5)].into(), &[Right::Write].into()));
+        let credential = &state.map().credentials["ci"];
+        assert_eq!(
+            (&credential.secrets, &credential.rights),
+            (&[("aa2".to_owned(), 5)].into(), &[Permission::Write].into())
+        );
         let version = state.version;
         change(&mut state, CredentialChange { remove: true, ..Default::default() }).unwrap();
         assert!(state.credentials.is_empty() && state.version > version);

@@ -3,28 +3,35 @@
 use tricord_model::LimitOverrides;
 use tricord_wire::ErrorKind;
 
-use super::{Reply, State, refused};
+use super::{ClusterState, CommandReply, rejected};
 
 /// Maximum number of tenants with overrides. Every shard map contains all of them.
-pub(super) const MAX_LIMITED: usize = 4096;
+pub(super) const MAX_TENANT_OVERRIDES: usize = 4096;
 
-impl State {
-    pub(super) fn limit(&mut self, tenant: String, limits: &LimitOverrides, clear: bool) -> Reply {
+impl ClusterState {
+    pub(super) fn set_limits(
+        &mut self,
+        tenant: String,
+        limits: &LimitOverrides,
+        clear: bool,
+    ) -> CommandReply {
         let before = self.limits.get(&tenant).cloned().unwrap_or_default();
         let mut after = if clear { LimitOverrides::default() } else { before.clone() };
         after.overlay(limits);
         if after == before {
-            return Reply::Done;
+            return CommandReply::Done;
         }
         if after.is_empty() {
             self.limits.remove(&tenant);
-        } else if self.limits.len() >= MAX_LIMITED && !self.limits.contains_key(&tenant) {
-            let text = format!("{MAX_LIMITED} tenants have limits of their own already");
-            return refused(ErrorKind::Limit, text);
+        } else if self.limits.len() >= MAX_TENANT_OVERRIDES && !self.limits.contains_key(&tenant) {
+            let message = format!(
+                "the maximum of {MAX_TENANT_OVERRIDES} tenants with limit overrides has been reached"
+            );
+            return rejected(ErrorKind::Limit, message);
         } else {
             self.limits.insert(tenant, after);
         }
         self.version += 1;
-        Reply::Done
+        CommandReply::Done
     }
 }

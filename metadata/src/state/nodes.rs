@@ -4,14 +4,14 @@ use tricord_model::NodeId;
 use tricord_routing::NodeInfo;
 use tricord_wire::ErrorKind;
 
-use super::{Node, Reply, State, refused};
+use super::{ClusterState, CommandReply, RegisteredNode, rejected};
 
-impl State {
-    pub(super) fn register(&mut self, token: String, mut info: NodeInfo) -> Reply {
+impl ClusterState {
+    pub(super) fn register(&mut self, token: String, mut info: NodeInfo) -> CommandReply {
         if info.id.0 >= self.next_node {
-            return refused(
+            return rejected(
                 ErrorKind::Invalid,
-                format!("node id {} was never given out by this cluster", info.id),
+                format!("node ID {} was not issued by this cluster", info.id),
             );
         }
         if info.id.0 == 0 {
@@ -19,54 +19,55 @@ impl State {
             let same = self.nodes.values().find(|node| node.token == token);
             info.id = same.map_or(NodeId(self.next_node), |node| node.info.id);
         }
-        let known = self.nodes.get(&info.id);
+        let existing = self.nodes.get(&info.id);
         // A node that was recovered from a lost group has no token yet, so any token is accepted.
-        if known.is_some_and(|node| node.token != token && !node.token.is_empty()) {
-            let text = format!(
-                "node {} has another token: do two processes use copies of one data directory?",
+        if existing.is_some_and(|node| node.token != token && !node.token.is_empty()) {
+            let message = format!(
+                "node {} is registered with a different token; check whether two processes use copies \
+                 of the same data directory",
                 info.id
             );
-            return refused(ErrorKind::Conflict, text);
+            return rejected(ErrorKind::Conflict, message);
         }
         info.alive = true;
-        info.draining = known.is_some_and(|node| node.info.draining);
+        info.draining = existing.is_some_and(|node| node.info.draining);
         let id = info.id;
         self.next_node = self.next_node.max(id.0 + 1);
-        let node = Node { token, info };
-        if known != Some(&node) {
+        let node = RegisteredNode { token, info };
+        if existing != Some(&node) {
             self.nodes.insert(id, node);
             self.version += 1;
         }
-        Reply::Node(id)
+        CommandReply::Node(id)
     }
 
-    pub(super) fn liveness(&mut self, changes: &[(NodeId, bool)]) -> Reply {
+    pub(super) fn set_liveness(&mut self, changes: &[(NodeId, bool)]) -> CommandReply {
         for (id, alive) in changes {
             if let Some(node) = self.nodes.get_mut(id).filter(|node| node.info.alive != *alive) {
                 node.info.alive = *alive;
                 self.version += 1;
             }
         }
-        Reply::Done
+        CommandReply::Done
     }
 
-    pub(super) fn drain(&mut self, id: NodeId, undo: bool) -> Reply {
+    pub(super) fn set_draining(&mut self, id: NodeId, undo: bool) -> CommandReply {
         let Some(node) = self.nodes.get_mut(&id) else {
-            return refused(ErrorKind::NotFound, format!("there is no node {id}"));
+            return rejected(ErrorKind::NotFound, format!("node {id} not found"));
         };
         if node.info.draining == undo {
             node.info.draining = !undo;
             self.version += 1;
         }
-        Reply::Done
+        CommandReply::Done
     }
 
-    pub(super) fn forget(&mut self, nodes: &[NodeId]) -> Reply {
+    pub(super) fn remove_nodes(&mut self, nodes: &[NodeId]) -> CommandReply {
         for id in nodes {
-            if !self.is_alive(*id) && self.copies_on(*id) == 0 && self.nodes.remove(id).is_some() {
+            if !self.is_alive(*id) && self.replica_count(*id) == 0 && self.nodes.remove(id).is_some() {
                 self.version += 1;
             }
         }
-        Reply::Done
+        CommandReply::Done
     }
 }

@@ -4,22 +4,22 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Credentials, Epoch, NodeId, TenantOverrides};
+use tricord_model::{Epoch, NodeId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
-    EPOCHS_EACH, NodeInfo, RestoreState, ShardConfig, ShardMap, VERSIONS_EACH, generation,
+    EPOCHS_PER_GROUP, NodeInfo, RestoreState, ShardConfig, ShardMap, VERSIONS_PER_GROUP, group_generation,
 };
 use tricord_wire::{Error, ErrorKind};
 
-use super::{Node, Reply, Rules, State, refused};
+use super::{ClusterState, CommandReply, RegisteredNode, RuleState, rejected};
 
 /// Number of node IDs to skip, because the old group may have issued IDs that no data node has seen.
-const NODES_SKIPPED: u64 = 1_000;
+const SKIPPED_NODE_IDS: u64 = 1_000;
 /// Size of each group's member ID range, which keeps the IDs of the old and new groups disjoint.
-const MEMBERS_EACH: u64 = 1_000;
+const MEMBER_IDS_PER_GROUP: u64 = 1_000;
 
 /// The initial state of a recovered metadata group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
+pub struct RecoveryParams {
     /// The ID of the existing cluster.
     pub cluster_id: String,
     /// The first shard map version.
@@ -36,7 +36,7 @@ pub struct Recovery {
     pub limits: TenantOverrides,
     /// Authentication tokens.
     #[serde(default)]
-    pub credentials: Credentials,
+    pub credentials: TokenCredentials,
     /// The current or last restore from a backup.
     #[serde(default)]
     pub restore: RestoreState,
@@ -44,24 +44,26 @@ pub struct Recovery {
     pub members: u64,
 }
 
-impl Recovery {
+impl RecoveryParams {
     /// Builds the initial state from `map`, which must be the newest known map with the newest known
     /// configuration of each shard.
     ///
     /// # Errors
     /// `Invalid` if the map has no cluster ID or is not fully placed.
-    pub(crate) fn of(map: ShardMap, members: usize) -> Result<Self, Error> {
+    pub(crate) fn from_map(map: ShardMap, members: usize) -> Result<Self, Error> {
         if map.cluster_id.is_empty() || !map.is_placed() {
-            let text = "the map to form a group from has no cluster, or shards without a primary";
-            return Err(Error::new(ErrorKind::Invalid, text));
+            let message =
+                "cannot recover from a shard map that has no cluster ID or has shards without a primary";
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
-        let seen = map.shards.iter().map(|config| config.epoch.0).max().unwrap_or(0);
-        let next = generation(map.version).max(seen / EPOCHS_EACH) + 1;
-        let raised = |config: ShardConfig| ShardConfig { epoch: Epoch(next * EPOCHS_EACH), ..config };
+        let max_epoch = map.shards.iter().map(|config| config.epoch.0).max().unwrap_or(0);
+        let next_generation = group_generation(map.version).max(max_epoch / EPOCHS_PER_GROUP) + 1;
+        let with_new_epoch =
+            |config: ShardConfig| ShardConfig { epoch: Epoch(next_generation * EPOCHS_PER_GROUP), ..config };
         Ok(Self {
             cluster_id: map.cluster_id,
-            version: next * VERSIONS_EACH,
-            shards: map.shards.into_iter().map(raised).collect(),
+            version: next_generation * VERSIONS_PER_GROUP,
+            shards: map.shards.into_iter().map(with_new_epoch).collect(),
             nodes: map.nodes,
             replicas: map.replicas,
             min_insync: map.min_insync,
@@ -73,43 +75,44 @@ impl Recovery {
     }
 
     /// Returns the ID of the first initial member. The others have consecutive IDs.
-    pub(crate) fn first_member(&self) -> u64 {
-        generation(self.version) * MEMBERS_EACH + 1
+    pub(crate) fn first_member_id(&self) -> u64 {
+        group_generation(self.version) * MEMBER_IDS_PER_GROUP + 1
     }
 }
 
-impl State {
-    pub(super) fn recover(&mut self, from: Recovery) -> Reply {
+impl ClusterState {
+    pub(super) fn recover(&mut self, recovery: RecoveryParams) -> CommandReply {
         if self.is_bootstrapped() {
-            return refused(ErrorKind::Conflict, format!("cluster {} exists already", self.cluster_id));
+            return rejected(ErrorKind::Conflict, format!("cluster {} already exists", self.cluster_id));
         }
-        self.next_member = from.first_member() + from.members;
-        let stays =
-            |node: &&NodeId| from.nodes.iter().any(|info| info.id == **node && info.alive && !info.draining);
-        let home = |config: &ShardConfig| {
+        self.next_member = recovery.first_member_id() + recovery.members;
+        let is_usable = |node: &&NodeId| {
+            recovery.nodes.iter().any(|info| info.id == **node && info.alive && !info.draining)
+        };
+        let targets_of = |config: &ShardConfig| {
             // Take at most `replicas` nodes, because a replica that was being moved is listed on both the old
             // and the new node.
-            let holders = || config.in_sync.iter().chain(&config.joining);
-            let (there, others) = (holders().filter(stays), holders().filter(|node| !stays(node)));
-            there.chain(others).copied().take(from.replicas as usize).collect()
+            let replicas = || config.in_sync.iter().chain(&config.joining);
+            let (usable, others) = (replicas().filter(is_usable), replicas().filter(|node| !is_usable(node)));
+            usable.chain(others).copied().take(recovery.replicas as usize).collect()
         };
-        self.homes = from.shards.iter().map(home).collect();
-        let last = from.nodes.iter().map(|node| node.id.0).max().unwrap_or(0);
-        self.next_node = last + NODES_SKIPPED;
+        self.target_nodes = recovery.shards.iter().map(targets_of).collect();
+        let max_node_id = recovery.nodes.iter().map(|node| node.id.0).max().unwrap_or(0);
+        self.next_node = max_node_id + SKIPPED_NODE_IDS;
         // Only the nodes know their tokens, so the first token that each node presents is accepted.
-        let node = |info: NodeInfo| (NodeId(info.id.0), Node { token: String::new(), info });
-        self.nodes = from.nodes.into_iter().map(node).collect();
-        self.cluster_id = from.cluster_id;
-        self.version = from.version;
-        self.shards = from.shards;
-        self.replicas = from.replicas;
-        self.min_insync = from.min_insync;
-        self.limits = from.limits;
-        self.credentials = from.credentials;
-        self.restore = from.restore;
+        let node = |info: NodeInfo| (NodeId(info.id.0), RegisteredNode { token: String::new(), info });
+        self.nodes = recovery.nodes.into_iter().map(node).collect();
+        self.cluster_id = recovery.cluster_id;
+        self.version = recovery.version;
+        self.shards = recovery.shards;
+        self.replicas = recovery.replicas;
+        self.min_insync = recovery.min_insync;
+        self.limits = recovery.limits;
+        self.credentials = recovery.credentials;
+        self.restore = recovery.restore;
         // Data nodes do not store rule groups, so these cannot be recovered.
-        self.rules = Arc::new(Rules::after_loss(from.version));
-        Reply::Done
+        self.rules = Arc::new(RuleState::after_recovery(recovery.version));
+        CommandReply::Done
     }
 }
 
@@ -119,10 +122,10 @@ mod tests {
     use tricord_routing::NodeRole;
 
     use super::*;
-    use crate::state::Command;
+    use crate::state::MetadataCommand;
 
     #[test]
-    fn a_copy_that_was_on_its_way_does_not_stay_at_both_ends() {
+    fn recovery_keeps_one_end_of_an_interrupted_move() {
         let node = |id: u64, draining: bool| NodeInfo {
             id: NodeId(id),
             role: NodeRole::Querier,
@@ -133,7 +136,7 @@ mod tests {
             alive: true,
             draining,
         };
-        let homes = |drained: u64| {
+        let targets = |drained: u64| {
             let shard = ShardConfig {
                 shard: ShardId(0),
                 epoch: Epoch(7),
@@ -150,11 +153,14 @@ mod tests {
                 min_insync: 2,
                 ..ShardMap::default()
             };
-            let mut state = State::default();
-            assert_eq!(state.apply(Command::Recover(Recovery::of(map, 3).unwrap())), Reply::Done);
-            state.homes.remove(0)
+            let mut state = ClusterState::default();
+            assert_eq!(
+                state.apply(MetadataCommand::Recover(RecoveryParams::from_map(map, 3).unwrap())),
+                CommandReply::Done
+            );
+            state.target_nodes.remove(0)
         };
-        assert_eq!(homes(0), [1, 2, 3].map(NodeId));
-        assert_eq!(homes(1), [2, 3, 4].map(NodeId));
+        assert_eq!(targets(0), [1, 2, 3].map(NodeId));
+        assert_eq!(targets(1), [2, 3, 4].map(NodeId));
     }
 }

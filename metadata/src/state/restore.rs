@@ -4,15 +4,15 @@ use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardConfig;
 use tricord_wire::ErrorKind;
 
-use super::{Reply, State, refused};
+use super::{ClusterState, CommandReply, rejected};
 
-impl State {
-    pub(super) fn set_restoring(&mut self, backup: String, restoring: bool) -> Reply {
+impl ClusterState {
+    pub(super) fn set_restoring(&mut self, backup: String, restoring: bool) -> CommandReply {
         if let Some(other) = self.restore.backup.as_ref().filter(|current| **current != backup) {
-            return refused(ErrorKind::Conflict, format!("the restore of backup {other} has not finished"));
+            return rejected(ErrorKind::Conflict, format!("the restore of backup {other} has not finished"));
         }
         if restoring && self.restore.backup.is_none() && !self.restore.epochs.is_empty() {
-            return refused(
+            return rejected(
                 ErrorKind::Conflict,
                 "a backup was already restored, and a restore needs an empty cluster",
             );
@@ -21,18 +21,18 @@ impl State {
             self.restore.backup = restoring.then_some(backup);
             self.version += 1;
         }
-        Reply::Done
+        CommandReply::Done
     }
 
     /// Makes the primary the only in-sync replica of a shard that is about to be replaced. This keeps the
     /// durability guarantee, because nothing is written while fewer than `min_insync` replicas are in sync.
-    pub(super) fn restore_shard(&mut self, from: NodeId, expected: Epoch, shard: ShardId) -> Reply {
+    pub(super) fn restore_shard(&mut self, from: NodeId, expected: Epoch, shard: ShardId) -> CommandReply {
         let Some(mut config) = self.shards.get(shard.0 as usize).cloned() else {
-            return refused(ErrorKind::NotFound, format!("there is no shard {shard}"));
+            return rejected(ErrorKind::NotFound, format!("shard {shard} not found"));
         };
         if config.primary != Some(from) {
             let message = format!("node {from} is not the primary of shard {shard}");
-            return Reply::Proposal { accepted: false, config, message };
+            return CommandReply::Proposal { accepted: false, config, message };
         }
         let is_retry = config.epoch == Epoch(expected.0 + 1) && config.in_sync == [from];
         if config.epoch == expected {
@@ -41,7 +41,7 @@ impl State {
             config = self.configure(ShardConfig { in_sync: vec![from], joining, ..config });
         } else if !is_retry {
             let message = format!("the epoch of shard {shard} is {}, not {expected}", config.epoch);
-            return Reply::Proposal { accepted: false, config, message };
+            return CommandReply::Proposal { accepted: false, config, message };
         }
         // Record the epoch only in the restoring state, which older versions cannot enter, because all
         // members must apply the same change.
@@ -50,7 +50,7 @@ impl State {
         {
             self.version += 1;
         }
-        Reply::Proposal { accepted: true, config, message: String::new() }
+        CommandReply::Proposal { accepted: true, config, message: String::new() }
     }
 }
 
@@ -59,10 +59,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_restores_one_backup_once() {
-        let mut state = State::default();
-        let is_accepted = |state: &mut State, backup: &str, restoring| {
-            state.set_restoring(backup.into(), restoring) == Reply::Done
+    fn restores_only_one_backup_once() {
+        let mut state = ClusterState::default();
+        let is_accepted = |state: &mut ClusterState, backup: &str, restoring| {
+            state.set_restoring(backup.into(), restoring) == CommandReply::Done
         };
         // A restore that replaced no shard can be canceled and started again.
         assert!(is_accepted(&mut state, "a", true) && is_accepted(&mut state, "a", false));

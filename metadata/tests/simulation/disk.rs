@@ -4,29 +4,29 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, Seq};
-use tricord_replication::Position;
+use tricord_replication::LogPosition;
 
 /// An entry's position and payload.
-pub(crate) type Entry = (Position, u64);
+pub(crate) type WalEntry = (LogPosition, u64);
 
 /// A shard's files on one node.
 #[derive(Default)]
-pub(crate) struct Disk {
-    entries: Vec<Entry>,
+pub(crate) struct SimDisk {
+    entries: Vec<WalEntry>,
     durable: usize,
     trimmed: usize,
     /// The last entry that is known to be committed after a restart.
     pub(crate) committed: Seq,
     pub(crate) stored_epoch: Epoch,
     /// Whether flushed data is unreadable. The WAL remains readable.
-    pub(crate) damaged: bool,
+    pub(crate) corrupt: bool,
     /// Number of entries that the invariant checker has verified.
     pub(crate) checked: usize,
 }
 
-impl Disk {
-    pub(crate) fn end(&self) -> Position {
-        self.entries.last().map_or(Position::default(), |entry| entry.0)
+impl SimDisk {
+    pub(crate) fn end(&self) -> LogPosition {
+        self.entries.last().map_or(LogPosition::default(), |entry| entry.0)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -37,12 +37,12 @@ impl Disk {
         Seq(self.durable as u64)
     }
 
-    pub(crate) fn payload(&self, at: usize) -> Option<u64> {
-        self.entries.get(at).map(|entry| entry.1)
+    pub(crate) fn payload(&self, index: usize) -> Option<u64> {
+        self.entries.get(index).map(|entry| entry.1)
     }
 
-    pub(crate) fn append(&mut self, entry: Entry) {
-        assert_eq!(entry.0.seq.0, self.entries.len() as u64 + 1, "the log has no holes");
+    pub(crate) fn append(&mut self, entry: WalEntry) {
+        assert_eq!(entry.0.seq.0, self.entries.len() as u64 + 1, "the WAL must have no gaps");
         self.entries.push(entry);
     }
 
@@ -51,26 +51,26 @@ impl Disk {
     }
 
     /// Truncates the WAL durably, which also syncs the remaining entries.
-    pub(crate) fn cut(&mut self, after: Seq) {
+    pub(crate) fn truncate(&mut self, after: Seq) {
         self.entries.truncate(after.0 as usize);
         self.durable = self.entries.len();
         self.checked = self.checked.min(self.durable);
     }
 
-    pub(crate) fn install(&mut self, entries: Vec<Entry>) {
+    pub(crate) fn install(&mut self, entries: Vec<WalEntry>) {
         self.entries = entries;
         self.durable = self.entries.len();
         self.trimmed = self.durable;
         self.committed = Seq(self.durable as u64);
         self.checked = 0;
-        self.damaged = false;
+        self.corrupt = false;
     }
 
     /// Simulates a crash, which loses a random suffix of the unsynced entries. `lost_syncs` additional
     /// entries are lost to simulate a bug.
     pub(crate) fn crash(&mut self, rng: &mut StdRng, lost_syncs: usize) {
-        let kept = rng.random_range(self.durable..=self.entries.len());
-        self.entries.truncate(kept - lost_syncs.min(kept - self.trimmed));
+        let surviving = rng.random_range(self.durable..=self.entries.len());
+        self.entries.truncate(surviving - lost_syncs.min(surviving - self.trimmed));
         self.durable = self.entries.len();
         self.checked = self.checked.min(self.durable);
     }
@@ -82,24 +82,24 @@ impl Disk {
     }
 
     pub(crate) fn epoch_at(&self, seq: Seq) -> Option<Epoch> {
-        let at = (seq.0 as usize).checked_sub(1)?;
+        let index = (seq.0 as usize).checked_sub(1)?;
         if seq.0 < self.trimmed as u64 {
             return None;
         }
-        self.entries.get(at).map(|entry| entry.0.epoch)
+        self.entries.get(index).map(|entry| entry.0.epoch)
     }
 
     /// Returns up to `max_entries` entries after `seq`, or `None` if they have been trimmed.
-    pub(crate) fn after(&self, seq: Seq, most: usize) -> Option<&[Entry]> {
+    pub(crate) fn entries_after(&self, seq: Seq, max_entries: usize) -> Option<&[WalEntry]> {
         let from = seq.0 as usize;
         if from < self.trimmed {
             return None;
         }
-        Some(&self.entries[from.min(self.entries.len())..self.entries.len().min(from + most)])
+        Some(&self.entries[from.min(self.entries.len())..self.entries.len().min(from + max_entries)])
     }
 
     /// Returns the entries that are both committed and durable.
-    pub(crate) fn snapshot(&self, committed: Seq) -> Vec<Entry> {
+    pub(crate) fn snapshot(&self, committed: Seq) -> Vec<WalEntry> {
         self.entries[..(committed.min(self.durable()).0 as usize)].to_vec()
     }
 }

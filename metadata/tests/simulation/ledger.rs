@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 
-use crate::disk::Disk;
+use crate::disk::SimDisk;
 
 /// A guarantee that a replica has given and that must never be violated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum News {
+pub(crate) enum ReplicaEvent {
     /// The entries up to this sequence number are committed and may be flushed.
     Committed(ShardId, Seq),
     /// The entries up to this sequence number were acknowledged to clients.
@@ -18,19 +18,22 @@ pub(crate) enum News {
 
 /// The authoritative history of one shard.
 #[derive(Default)]
-struct History {
+struct ShardHistory {
     payloads: Vec<u64>,
     acknowledged: usize,
     acknowledgers: BTreeMap<Epoch, NodeId>,
 }
 
-impl History {
+impl ShardHistory {
     /// Checks that the first `count` entries on `disk` match the history.
-    fn compare(&self, disk: &mut Disk, upto: usize) -> Result<(), String> {
-        while disk.checked < upto {
-            let (is, should) = (disk.payload(disk.checked), self.payloads.get(disk.checked).copied());
-            if is != should || is.is_none() {
-                return Err(format!("has {is:?} at {} where {should:?} is committed", disk.checked + 1));
+    fn compare(&self, disk: &mut SimDisk, count: usize) -> Result<(), String> {
+        while disk.checked < count {
+            let (actual, expected) = (disk.payload(disk.checked), self.payloads.get(disk.checked).copied());
+            if actual != expected || actual.is_none() {
+                return Err(format!(
+                    "has {actual:?} at {} where {expected:?} is committed",
+                    disk.checked + 1
+                ));
             }
             disk.checked += 1;
         }
@@ -40,40 +43,49 @@ impl History {
 
 /// Checks replicas against the histories of all shards.
 #[derive(Default)]
-pub(crate) struct Ledger(BTreeMap<ShardId, History>);
+pub(crate) struct InvariantChecker(BTreeMap<ShardId, ShardHistory>);
 
-impl Ledger {
+impl InvariantChecker {
     /// Adds an event from `node` to the shard's history and verifies it against the node's `disk`.
-    pub(crate) fn take(&mut self, node: NodeId, disk: &mut Disk, news: News) -> Result<(), String> {
-        let (shard, seq) = match news {
-            News::Committed(shard, seq) | News::Acknowledged(shard, _, seq) => (shard, seq),
+    pub(crate) fn record(
+        &mut self,
+        node: NodeId,
+        disk: &mut SimDisk,
+        event: ReplicaEvent,
+    ) -> Result<(), String> {
+        let (shard, seq) = match event {
+            ReplicaEvent::Committed(shard, seq) | ReplicaEvent::Acknowledged(shard, _, seq) => (shard, seq),
         };
         let history = self.0.entry(shard).or_default();
-        let upto = seq.0 as usize;
+        let count = seq.0 as usize;
         if disk.durable() < seq {
-            return Err(format!("{node} calls entry {seq} of {shard} committed, which is not durable there"));
+            return Err(format!("{node} committed entry {seq} of {shard} before it was durable"));
         }
-        for at in history.payloads.len()..upto {
-            history.payloads.extend(disk.payload(at));
+        for index in history.payloads.len()..count {
+            history.payloads.extend(disk.payload(index));
         }
-        history.compare(disk, upto).map_err(|what| format!("{node} {what} in {shard} ({news:?})"))?;
-        if let News::Acknowledged(_, epoch, _) = news {
+        history
+            .compare(disk, count)
+            .map_err(|violation| format!("{node} {violation} in {shard} ({event:?})"))?;
+        if let ReplicaEvent::Acknowledged(_, epoch, _) = event {
             let first = *history.acknowledgers.entry(epoch).or_insert(node);
             if first != node {
-                return Err(format!("{first} and {node} acknowledge in epoch {epoch} of {shard}"));
+                return Err(format!(
+                    "both {first} and {node} acknowledged writes in epoch {epoch} of {shard}"
+                ));
             }
-            history.acknowledged = history.acknowledged.max(upto);
+            history.acknowledged = history.acknowledged.max(count);
         }
         Ok(())
     }
 
     /// Checks that every acknowledged entry is durable on `disk` with the correct payload.
-    pub(crate) fn holds_all(&self, shard: ShardId, disk: &mut Disk) -> Result<(), String> {
+    pub(crate) fn check_has_acknowledged(&self, shard: ShardId, disk: &mut SimDisk) -> Result<(), String> {
         let Some(history) = self.0.get(&shard) else { return Ok(()) };
         if disk.durable().0 < history.acknowledged as u64 {
-            return Err(format!("lacks entry {} of {shard}, which is acknowledged", history.acknowledged));
+            return Err(format!("is missing acknowledged entry {} of {shard}", history.acknowledged));
         }
-        history.compare(disk, history.acknowledged).map_err(|what| format!("{what} in {shard}"))
+        history.compare(disk, history.acknowledged).map_err(|violation| format!("{violation} in {shard}"))
     }
 
     /// Returns the number of acknowledged entries of a shard.

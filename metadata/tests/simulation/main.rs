@@ -12,7 +12,7 @@
 //!
 //! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a simulation that cannot go on ends here")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed simulation should panic")]
 
 mod clock;
 mod disk;
@@ -30,25 +30,25 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use faults::Fault;
-use mutation::Mutation;
-use world::Tally;
+use faults::FaultKind;
+use mutation::ProtocolMutation;
+use world::RunStats;
 
 /// Two million steps, which take about ten seconds.
-const USUAL_SEEDS: Range<u64> = 0..2_000;
+const DEFAULT_SEEDS: Range<u64> = 0..2_000;
 /// Number of seeds within which each mutation must be detected. Most are detected within 100.
 const MUTANT_SEEDS: u64 = 4_000;
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SIMULATE_SEEDS") else { return USUAL_SEEDS };
-    let (from, to) = text.split_once("..").expect("SIMULATE_SEEDS is not FROM..TO");
-    from.parse().expect("the first seed")..to.parse().expect("the seed after the last")
+    let Ok(text) = std::env::var("SIMULATE_SEEDS") else { return DEFAULT_SEEDS };
+    let (from, to) = text.split_once("..").expect("SIMULATE_SEEDS must have the form FROM..TO");
+    from.parse().expect("invalid start of SIMULATE_SEEDS")..to.parse().expect("invalid end of SIMULATE_SEEDS")
 }
 
 /// Runs the seeds on all cores, and stops at the first violated invariant.
-fn run_all(seeds: Range<u64>, mutation: Option<Mutation>) -> Result<Tally, String> {
+fn run_all(seeds: Range<u64>, mutation: Option<ProtocolMutation>) -> Result<RunStats, String> {
     let next = AtomicU64::new(seeds.start);
-    let total = Mutex::new(Ok(Tally::default()));
+    let total = Mutex::new(Ok(RunStats::default()));
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -61,8 +61,8 @@ fn run_all(seeds: Range<u64>, mutation: Option<Mutation>) -> Result<Tally, Strin
                     let result = world::run(seed, mutation);
                     let mut total = total.lock().unwrap();
                     match (&mut *total, result) {
-                        (Ok(total), Ok(tally)) => total.add(&tally),
-                        (Ok(_), Err(broken)) => *total = Err(broken),
+                        (Ok(total), Ok(stats)) => total.add(&stats),
+                        (Ok(_), Err(violation)) => *total = Err(violation),
                         (Err(_), _) => {}
                     }
                 }
@@ -73,29 +73,29 @@ fn run_all(seeds: Range<u64>, mutation: Option<Mutation>) -> Result<Tally, Strin
 }
 
 #[test]
-fn promises_are_kept_and_everything_heals() {
+fn invariants_hold_and_cluster_recovers() {
     let seeds = seeds();
-    let usual = seeds == USUAL_SEEDS;
-    let total = run_all(seeds, None).unwrap_or_else(|broken| panic!("{broken}"));
+    let is_default = seeds == DEFAULT_SEEDS;
+    let total = run_all(seeds, None).unwrap_or_else(|violation| panic!("{violation}"));
     println!("{total:#?}");
-    if usual {
+    if is_default {
         assert!(total.steps >= 2_000_000, "{total:?}");
         assert!(total.acknowledged > 100_000 && total.reads > 1_000_000, "{total:?}");
-        assert!(total.epochs > 10_000 && total.snapshots > 1_000 && total.cuts > 100, "{total:?}");
+        assert!(total.epochs > 10_000 && total.snapshots > 1_000 && total.truncations > 100, "{total:?}");
         assert!(total.releases > 100 && total.restored > 200, "{total:?}");
-        assert!(total.dropped > 100 && total.lost_disks > 100, "{total:?}");
-        assert!(total.in_doubt > 500 && total.refused > 50, "{total:?}");
-        assert!(total.renewed > 100 && total.asked > 50, "{total:?}");
-        let missing = Fault::ALL.iter().find(|fault| !total.faults.contains_key(fault));
+        assert!(total.dropped_shards > 100 && total.lost_disks > 100, "{total:?}");
+        assert!(total.faults_during_promotion > 500 && total.rejected_snapshots > 50, "{total:?}");
+        assert!(total.resyncs > 100 && total.epoch_requests > 50, "{total:?}");
+        let missing = FaultKind::ALL.iter().find(|fault| !total.faults.contains_key(fault));
         assert_eq!(missing, None, "{total:?}");
     }
 }
 
 #[test]
-fn bugs_that_are_put_in_on_purpose_are_caught() {
-    for mutation in Mutation::ALL {
+fn detects_every_injected_bug() {
+    for mutation in ProtocolMutation::ALL {
         let caught = run_all(0..MUTANT_SEEDS, Some(mutation));
-        let broken = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
-        println!("{mutation:?}: {}", broken.lines().next().unwrap_or_default());
+        let violation = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
+        println!("{mutation:?}: {}", violation.lines().next().unwrap_or_default());
     }
 }

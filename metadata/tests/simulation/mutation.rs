@@ -3,66 +3,66 @@
 
 /// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutation {
+pub(crate) enum ProtocolMutation {
     /// The first follower's acknowledgement counts for all followers.
-    AcknowledgeBeforeTheSlowest,
+    AckBeforeSlowestFollower,
     /// A follower accepts messages from the primary of an older epoch.
-    SkipTheEpochCheck,
+    SkipEpochCheck,
     /// The metadata service makes a joiner the primary.
-    PromoteWithoutBeingInSync,
+    PromoteJoinerToPrimary,
     /// The metadata service and the primaries continue with one replica, ignoring `min_insync`.
-    ShrinkBelowTheMinimum,
+    ShrinkBelowMinInsync,
     /// A new primary neither waits for older leases to expire nor reconciles its followers' WALs.
     ServeBeforeReconciling,
     /// The primary does not track the leases that it grants, so it does not wait for those of removed
     /// followers.
-    AcknowledgeBeforeTheRemovedLeaseEnds,
+    AckBeforeRemovedLeaseExpires,
     /// A snapshot is missing an entry in the middle.
-    AdmitAJoinerWithAHole,
+    AdmitJoinerWithGap,
     /// Clocks drift by more than the grace period tolerates.
-    ClocksDriftTooFar,
+    ExcessiveClockDrift,
     /// A crash loses entries that were reported as synced.
-    LoseWhatWasSynced,
+    LoseSyncedEntries,
     /// A restarted primary continues in its old epoch and treats its uncommitted tail as written by the new
     /// process.
-    ForgetTheStoredEpoch,
+    LoseStoredEpoch,
     /// Every replica that learns of a new primary notifies it that older leases have expired.
-    ReleaseWhatStillRuns,
+    ReleaseActiveLeases,
     /// A follower announces that it no longer serves queries, but keeps serving them.
-    LeaveAndGoOnReading,
+    ServeReadsAfterLeaving,
     /// A primary treats any reply from a removed follower as confirmation that the follower knows of its
     /// removal.
-    TakeEveryAnswerForALeave,
+    TreatAnyReplyAsRemovalAck,
     /// A shard is restored on its primary while replicas without the data are still in sync.
-    RestoreBesideOthers,
+    RestoreWithOthersInSync,
     /// A corrupt joiner reports that it is empty, although it may have acknowledged entries in the same
     /// epoch.
-    BeginAnewWhereOthersCountOnIt,
+    ResyncWithoutNewEpoch,
     /// A joiner installs a snapshot, although an earlier process may have acknowledged later entries in the
     /// same epoch.
-    TakeASnapshotAfterARestart,
+    InstallSnapshotAfterRestart,
     /// A node recreates a shard from a map that predates its dropping of the shard.
-    ForgetWhatWasLetGo,
+    RecreateShardFromStaleMap,
 }
 
-impl Mutation {
+impl ProtocolMutation {
     pub(crate) const ALL: [Self; 17] = [
-        Self::AcknowledgeBeforeTheSlowest,
-        Self::SkipTheEpochCheck,
-        Self::PromoteWithoutBeingInSync,
-        Self::ShrinkBelowTheMinimum,
+        Self::AckBeforeSlowestFollower,
+        Self::SkipEpochCheck,
+        Self::PromoteJoinerToPrimary,
+        Self::ShrinkBelowMinInsync,
         Self::ServeBeforeReconciling,
-        Self::AcknowledgeBeforeTheRemovedLeaseEnds,
-        Self::AdmitAJoinerWithAHole,
-        Self::ClocksDriftTooFar,
-        Self::LoseWhatWasSynced,
-        Self::ForgetTheStoredEpoch,
-        Self::ReleaseWhatStillRuns,
-        Self::LeaveAndGoOnReading,
-        Self::TakeEveryAnswerForALeave,
-        Self::RestoreBesideOthers,
-        Self::BeginAnewWhereOthersCountOnIt,
-        Self::TakeASnapshotAfterARestart,
-        Self::ForgetWhatWasLetGo,
+        Self::AckBeforeRemovedLeaseExpires,
+        Self::AdmitJoinerWithGap,
+        Self::ExcessiveClockDrift,
+        Self::LoseSyncedEntries,
+        Self::LoseStoredEpoch,
+        Self::ReleaseActiveLeases,
+        Self::ServeReadsAfterLeaving,
+        Self::TreatAnyReplyAsRemovalAck,
+        Self::RestoreWithOthersInSync,
+        Self::ResyncWithoutNewEpoch,
+        Self::InstallSnapshotAfterRestart,
+        Self::RecreateShardFromStaleMap,
     ];
 }

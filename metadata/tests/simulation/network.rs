@@ -8,18 +8,18 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
-use tricord_replication::{Ack, Entries, ProposalOutcome, Pulse, View};
+use tricord_replication::{AppendAck, AppendMessage, HeartbeatHeader, ProposalOutcome, ReplicaConfig};
 
-use crate::disk::Entry;
+use crate::disk::WalEntry;
 
 /// The network address of the metadata service.
 pub(crate) const METADATA: NodeId = NodeId(0);
 
 /// The shard map that the simulated metadata service publishes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Map {
+pub(crate) struct SimShardMap {
     pub(crate) version: u64,
-    pub(crate) views: Vec<View>,
+    pub(crate) views: Vec<ReplicaConfig>,
     pub(crate) replicas: usize,
     pub(crate) min_insync: usize,
 }
@@ -30,43 +30,43 @@ pub(crate) type HeartbeatPart = (ShardId, Epoch, Seq, u64);
 
 /// A replica's confirmation that it accepted a lease heartbeat.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedHeartbeat {
     pub(crate) shard: ShardId,
     pub(crate) leaving: bool,
-    pub(crate) awaits: bool,
+    pub(crate) awaits_primary: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Message {
+pub(crate) enum SimMessage {
     Entries {
         shard: ShardId,
         ticket: u64,
-        message: Entries,
+        message: AppendMessage,
         payloads: Vec<u64>,
     },
     Ack {
         shard: ShardId,
         ticket: u64,
-        ack: Ack,
+        ack: AppendAck,
     },
     LeaseHeartbeat {
-        pulse: Pulse,
+        pulse: HeartbeatHeader,
         parts: Vec<HeartbeatPart>,
     },
-    LeaseHeartbeatAnswer {
+    LeaseHeartbeatReply {
         session: u64,
         number: u64,
-        by: u64,
+        responder_session: u64,
         finds_slow: bool,
-        accepted: Vec<Accepted>,
-        stored: Vec<(ShardId, Epoch)>,
-        asks: Vec<(ShardId, Epoch)>,
+        accepted: Vec<AcceptedHeartbeat>,
+        stored_epochs: Vec<(ShardId, Epoch)>,
+        epoch_requests: Vec<(ShardId, Epoch)>,
     },
     Snapshot {
         shard: ShardId,
         epoch: Epoch,
         transfer: u64,
-        entries: Arc<Vec<Entry>>,
+        entries: Arc<Vec<WalEntry>>,
     },
     SnapshotDone {
         shard: ShardId,
@@ -81,109 +81,126 @@ pub(crate) enum Message {
     Propose {
         shard: ShardId,
         number: u64,
-        proposed: View,
+        proposed: ReplicaConfig,
     },
-    Proposed {
+    ProposalReply {
         shard: ShardId,
         number: u64,
         outcome: ProposalOutcome,
-        view: View,
+        view: ReplicaConfig,
         min_insync: usize,
     },
-    Map(Arc<Map>),
+    Map(Arc<SimShardMap>),
 }
 
 /// Fault probabilities per message, and the maximum delay.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Weather {
-    pub(crate) loss: f64,
-    pub(crate) doubles: f64,
-    pub(crate) delays: f64,
-    pub(crate) longest_delay_ms: u64,
+pub(crate) struct NetworkFaults {
+    pub(crate) loss_probability: f64,
+    pub(crate) duplicate_probability: f64,
+    pub(crate) delay_probability: f64,
+    pub(crate) max_delay_ms: u64,
 }
 
 /// The messages in flight and the state of all links.
 #[derive(Default)]
-pub(crate) struct Network {
-    pub(crate) weather: Weather,
-    cut: BTreeSet<(NodeId, NodeId)>,
+pub(crate) struct SimNetwork {
+    pub(crate) faults: NetworkFaults,
+    cut_links: BTreeSet<(NodeId, NodeId)>,
     /// Additional delay of messages to and from a node.
-    slow: BTreeMap<NodeId, u64>,
+    extra_delay_ms: BTreeMap<NodeId, u64>,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
-    under_way: BTreeMap<u64, (NodeId, NodeId, Message)>,
-    next: u64,
+    in_flight: BTreeMap<u64, (NodeId, NodeId, SimMessage)>,
+    last_id: u64,
     /// The last snapshot that was sent to each node, with its sender.
-    snapshots: BTreeMap<NodeId, (NodeId, Message)>,
+    last_snapshots: BTreeMap<NodeId, (NodeId, SimMessage)>,
 }
 
-impl Network {
-    pub(crate) fn new(weather: Weather) -> Self {
-        Self { weather, ..Self::default() }
+impl SimNetwork {
+    pub(crate) fn new(faults: NetworkFaults) -> Self {
+        Self { faults, ..Self::default() }
     }
 
     /// Drops all messages from `from` to `to` until the network is healed.
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId) {
-        self.cut.insert((from, to));
+        self.cut_links.insert((from, to));
     }
 
     /// Delays messages to and from `node` by `by_ms` until the network is healed.
-    pub(crate) fn slow_down(&mut self, place: NodeId, by_ms: u64) {
-        self.slow.insert(place, by_ms);
+    pub(crate) fn slow_down(&mut self, node: NodeId, by_ms: u64) {
+        self.extra_delay_ms.insert(node, by_ms);
     }
 
-    pub(crate) fn mend(&mut self) {
-        self.cut.clear();
-        self.slow.clear();
+    pub(crate) fn heal(&mut self) {
+        self.cut_links.clear();
+        self.extra_delay_ms.clear();
     }
 
-    pub(crate) fn send(&mut self, now_ms: u64, rng: &mut StdRng, from: NodeId, to: NodeId, message: Message) {
-        let Weather { loss, doubles, delays, longest_delay_ms } = self.weather;
-        if self.cut.contains(&(from, to)) || (loss > 0.0 && rng.random_bool(loss)) {
+    pub(crate) fn send(
+        &mut self,
+        now_ms: u64,
+        rng: &mut StdRng,
+        from: NodeId,
+        to: NodeId,
+        message: SimMessage,
+    ) {
+        let NetworkFaults { loss_probability, duplicate_probability, delay_probability, max_delay_ms } =
+            self.faults;
+        if self.cut_links.contains(&(from, to))
+            || (loss_probability > 0.0 && rng.random_bool(loss_probability))
+        {
             return;
         }
-        if matches!(message, Message::Snapshot { .. }) {
-            self.snapshots.insert(to, (from, message.clone()));
+        if matches!(message, SimMessage::Snapshot { .. }) {
+            self.last_snapshots.insert(to, (from, message.clone()));
         }
         // Duplicate lease releases more often, because a late release is especially dangerous.
-        let often = if matches!(message, Message::Release { .. }) { 6.0 } else { 1.0 };
-        if doubles > 0.0 && rng.random_bool(doubles * often) {
-            let later = now_ms + rng.random_range(1..longest_delay_ms.max(2));
-            self.put(later, from, to, message.clone());
+        let multiplier = if matches!(message, SimMessage::Release { .. }) { 6.0 } else { 1.0 };
+        if duplicate_probability > 0.0 && rng.random_bool(duplicate_probability * multiplier) {
+            let later = now_ms + rng.random_range(1..max_delay_ms.max(2));
+            self.enqueue(later, from, to, message.clone());
         }
         // Delay proposals more often, because races arise when much happens before the metadata service
         // receives them.
-        let often = if matches!(message, Message::Propose { .. }) { 5.0 } else { 1.0 };
-        let slow = delays > 0.0 && rng.random_bool(delays * often);
-        let most = if slow { longest_delay_ms.max(2) } else { 14 };
-        let far = [from, to].iter().filter_map(|place| self.slow.get(place)).sum::<u64>();
-        let at = now_ms + far + rng.random_range(1..most);
-        self.put(at, from, to, message);
+        let multiplier = if matches!(message, SimMessage::Propose { .. }) { 5.0 } else { 1.0 };
+        let is_delayed = delay_probability > 0.0 && rng.random_bool(delay_probability * multiplier);
+        let max_ms = if is_delayed { max_delay_ms.max(2) } else { 14 };
+        let extra_ms = [from, to].iter().filter_map(|node| self.extra_delay_ms.get(node)).sum::<u64>();
+        let deliver_at = now_ms + extra_ms + rng.random_range(1..max_ms);
+        self.enqueue(deliver_at, from, to, message);
     }
 
     /// Redelivers the last snapshot sent to `to` if it has the given shard and epoch. Returns whether it did.
-    pub(crate) fn repeat_snapshot(&mut self, at: u64, to: NodeId, of: (ShardId, Epoch)) -> bool {
-        let last = self.snapshots.get(&to);
-        let fits = |message: &Message| matches!(message, Message::Snapshot { shard, epoch, .. } if of == (*shard, *epoch));
-        let Some((from, message)) = last.filter(|(_, message)| fits(message)).cloned() else { return false };
-        self.snapshots.remove(&to);
-        self.put(at, from, to, message);
+    pub(crate) fn repeat_snapshot(
+        &mut self,
+        deliver_at: u64,
+        to: NodeId,
+        shard_epoch: (ShardId, Epoch),
+    ) -> bool {
+        let last = self.last_snapshots.get(&to);
+        let is_match = |message: &SimMessage| matches!(message, SimMessage::Snapshot { shard, epoch, .. } if shard_epoch == (*shard, *epoch));
+        let Some((from, message)) = last.filter(|(_, message)| is_match(message)).cloned() else {
+            return false;
+        };
+        self.last_snapshots.remove(&to);
+        self.enqueue(deliver_at, from, to, message);
         true
     }
 
     /// Schedules a message for delivery at `deliver_at`, without applying faults.
-    pub(crate) fn put(&mut self, at: u64, from: NodeId, to: NodeId, message: Message) {
-        self.next += 1;
-        self.queue.push(Reverse((at, self.next)));
-        self.under_way.insert(self.next, (from, to, message));
+    pub(crate) fn enqueue(&mut self, deliver_at: u64, from: NodeId, to: NodeId, message: SimMessage) {
+        self.last_id += 1;
+        self.queue.push(Reverse((deliver_at, self.last_id)));
+        self.in_flight.insert(self.last_id, (from, to, message));
     }
 
     /// Removes and returns the next message that is due, with its sender and recipient.
-    pub(crate) fn arrived(&mut self, now_ms: u64) -> Option<(NodeId, NodeId, Message)> {
-        let Reverse((at, number)) = *self.queue.peek()?;
-        if at > now_ms {
+    pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<(NodeId, NodeId, SimMessage)> {
+        let Reverse((deliver_at, number)) = *self.queue.peek()?;
+        if deliver_at > now_ms {
             return None;
         }
         self.queue.pop();
-        self.under_way.remove(&number)
+        self.in_flight.remove(&number)
     }
 }

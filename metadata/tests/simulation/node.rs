@@ -8,88 +8,90 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
-use tricord_replication::{Answers, HeartbeatAnswer, HeartbeatVerdict, Links, Pulse, Pulses};
+use tricord_replication::{
+    HeartbeatAck, HeartbeatHeader, HeartbeatReceiver, HeartbeatSender, HeartbeatVerdict, PeerLatencies,
+};
 
-use crate::clock::Clock;
-use crate::disk::Disk;
-use crate::ledger::News;
-use crate::mutation::Mutation;
-use crate::network::{Accepted, HeartbeatPart, METADATA, Map, Message};
-use crate::replica::{Replica, timing};
-use crate::world::Tally;
+use crate::clock::SimClock;
+use crate::disk::SimDisk;
+use crate::ledger::ReplicaEvent;
+use crate::mutation::ProtocolMutation;
+use crate::network::{AcceptedHeartbeat, HeartbeatPart, METADATA, SimMessage, SimShardMap};
+use crate::replica::{SimReplica, timing};
+use crate::world::RunStats;
 
-const HEARTBEAT_EVERY_MS: u64 = 100;
+const HEARTBEAT_INTERVAL_MS: u64 = 100;
 
 /// The inputs and outputs of one action of a node.
-pub(crate) struct Turn<'a> {
+pub(crate) struct StepContext<'a> {
     /// Simulation time, which only the disk and the network may use.
     pub(crate) now_ms: u64,
     /// The reading of the node's clock.
     pub(crate) local_ms: u64,
     pub(crate) sync_ms: u64,
-    pub(crate) broken: bool,
-    pub(crate) mutation: Option<Mutation>,
+    pub(crate) wal_failed: bool,
+    pub(crate) mutation: Option<ProtocolMutation>,
     pub(crate) rng: &'a mut StdRng,
-    pub(crate) tally: &'a mut Tally,
-    pub(crate) out: Vec<(NodeId, Message)>,
-    pub(crate) news: Vec<News>,
+    pub(crate) stats: &'a mut RunStats,
+    pub(crate) outbox: Vec<(NodeId, SimMessage)>,
+    pub(crate) events: Vec<ReplicaEvent>,
     /// Set if the process crashes while it replaces this shard. Nothing of the shard remains, not even its
     /// epoch.
-    pub(crate) gone: Option<ShardId>,
+    pub(crate) lost_shard: Option<ShardId>,
 }
 
-impl Turn<'_> {
+impl StepContext<'_> {
     /// Returns a starting value for IDs that no earlier process of this node has used.
-    pub(crate) fn fresh_number(&self) -> u64 {
+    pub(crate) fn unique_id_base(&self) -> u64 {
         self.now_ms << 20
     }
 }
 
-pub(crate) struct Node {
+pub(crate) struct SimNode {
     pub(crate) id: NodeId,
-    pub(crate) clock: Clock,
+    pub(crate) clock: SimClock,
     /// The on-disk state of each shard, which survives restarts.
-    pub(crate) disks: BTreeMap<ShardId, Arc<Mutex<Disk>>>,
+    pub(crate) disks: BTreeMap<ShardId, Arc<Mutex<SimDisk>>>,
     /// Empty while the process is down.
-    pub(crate) replicas: BTreeMap<ShardId, Replica>,
-    pub(crate) up: bool,
+    pub(crate) replicas: BTreeMap<ShardId, SimReplica>,
+    pub(crate) is_up: bool,
     /// Whether the disk, and with it the node's identity, is permanently lost.
-    pub(crate) lost: bool,
+    pub(crate) disk_lost: bool,
     pub(crate) paused_until_ms: u64,
     pub(crate) sync_ms: u64,
     /// Whether the WAL rejects appends until the process restarts.
-    pub(crate) broken: bool,
-    waiting: Vec<(NodeId, Message)>,
-    map: Arc<Map>,
+    pub(crate) wal_failed: bool,
+    inbox: Vec<(NodeId, SimMessage)>,
+    map: Arc<SimShardMap>,
     /// Stored on disk. Shards are never created from an older map, because dropping a shard also drops its
     /// stored epoch.
-    floor: u64,
-    pulses: BTreeMap<NodeId, Pulses>,
-    answers: BTreeMap<NodeId, Answers>,
-    links: Links,
+    min_map_version: u64,
+    heartbeat_senders: BTreeMap<NodeId, HeartbeatSender>,
+    heartbeat_responders: BTreeMap<NodeId, HeartbeatReceiver>,
+    links: PeerLatencies,
     session: u64,
     next_lease_heartbeat_ms: u64,
     next_heartbeat_ms: u64,
 }
 
-impl Node {
+impl SimNode {
     pub(crate) fn new(id: NodeId) -> Self {
         Self {
             id,
-            clock: Clock::new(0, 1000),
+            clock: SimClock::new(0, 1000),
             disks: BTreeMap::new(),
             replicas: BTreeMap::new(),
-            up: false,
-            lost: false,
+            is_up: false,
+            disk_lost: false,
             paused_until_ms: 0,
             sync_ms: 5,
-            broken: false,
-            waiting: Vec::new(),
+            wal_failed: false,
+            inbox: Vec::new(),
             map: Arc::default(),
-            floor: 0,
-            pulses: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            links: Links::new(timing(None).follower_timeout_ms),
+            min_map_version: 0,
+            heartbeat_senders: BTreeMap::new(),
+            heartbeat_responders: BTreeMap::new(),
+            links: PeerLatencies::new(timing(None).follower_timeout_ms),
             session: 0,
             next_lease_heartbeat_ms: 0,
             next_heartbeat_ms: 0,
@@ -97,35 +99,40 @@ impl Node {
     }
 
     /// Returns true if the process is up and not paused.
-    pub(crate) fn runs(&self, now_ms: u64) -> bool {
-        self.up && now_ms >= self.paused_until_ms
+    pub(crate) fn is_running(&self, now_ms: u64) -> bool {
+        self.is_up && now_ms >= self.paused_until_ms
     }
 
-    pub(crate) fn is_damaged(&self, shard: ShardId) -> bool {
-        self.disks.get(&shard).is_some_and(|disk| disk.lock().damaged)
+    pub(crate) fn is_corrupt(&self, shard: ShardId) -> bool {
+        self.disks.get(&shard).is_some_and(|disk| disk.lock().corrupt)
     }
 
-    pub(crate) fn crash(&mut self, rng: &mut StdRng, mutation: Option<Mutation>) {
-        if !self.up {
+    pub(crate) fn crash(&mut self, rng: &mut StdRng, mutation: Option<ProtocolMutation>) {
+        if !self.is_up {
             return;
         }
-        self.up = false;
+        self.is_up = false;
         self.replicas.clear();
-        self.waiting.clear();
-        let lost_syncs = if mutation == Some(Mutation::LoseWhatWasSynced) { 3 } else { 0 };
+        self.inbox.clear();
+        let lost_syncs = if mutation == Some(ProtocolMutation::LoseSyncedEntries) { 3 } else { 0 };
         self.disks.values().for_each(|disk| disk.lock().crash(rng, lost_syncs));
     }
 
     /// Crashes the process while it replaces `shard`, which loses the shard's data and epoch.
-    pub(crate) fn lose(&mut self, shard: ShardId, rng: &mut StdRng, mutation: Option<Mutation>) {
-        self.raise_floor(mutation);
+    pub(crate) fn crash_losing_shard(
+        &mut self,
+        shard: ShardId,
+        rng: &mut StdRng,
+        mutation: Option<ProtocolMutation>,
+    ) {
+        self.raise_min_map_version(mutation);
         self.disks.remove(&shard);
         self.crash(rng, mutation);
     }
 
-    fn raise_floor(&mut self, mutation: Option<Mutation>) {
-        if mutation != Some(Mutation::ForgetWhatWasLetGo) {
-            self.floor = self.floor.max(self.map.version);
+    fn raise_min_map_version(&mut self, mutation: Option<ProtocolMutation>) {
+        if mutation != Some(ProtocolMutation::RecreateShardFromStaleMap) {
+            self.min_map_version = self.min_map_version.max(self.map.version);
         }
     }
 
@@ -135,91 +142,99 @@ impl Node {
     }
 
     /// Simulates a disk failure in the WAL.
-    pub(crate) fn break_log(&mut self) {
-        self.broken = true;
-        self.replicas.values_mut().for_each(Replica::log_failed);
+    pub(crate) fn fail_wal(&mut self) {
+        self.wal_failed = true;
+        self.replicas.values_mut().for_each(SimReplica::on_wal_failure);
     }
 
     /// Starts the process with a clock that drifts by up to `max_drift_permille`.
-    pub(crate) fn boot(&mut self, drift: u64, turn: &mut Turn) {
-        self.up = true;
-        self.broken = false;
+    pub(crate) fn boot(&mut self, max_drift_permille: u64, ctx: &mut StepContext) {
+        self.is_up = true;
+        self.wal_failed = false;
         self.paused_until_ms = 0;
-        self.clock = Clock::new(turn.now_ms, turn.rng.random_range(1000 - drift..=1000 + drift));
-        turn.local_ms = self.clock.at(turn.now_ms);
+        self.clock = SimClock::new(
+            ctx.now_ms,
+            ctx.rng.random_range(1000 - max_drift_permille..=1000 + max_drift_permille),
+        );
+        ctx.local_ms = self.clock.at(ctx.now_ms);
         self.map = Arc::default();
-        self.pulses.clear();
-        self.answers.clear();
-        self.links = Links::new(timing(None).follower_timeout_ms);
-        self.session = turn.rng.random();
+        self.heartbeat_senders.clear();
+        self.heartbeat_responders.clear();
+        self.links = PeerLatencies::new(timing(None).follower_timeout_ms);
+        self.session = ctx.rng.random();
         self.next_lease_heartbeat_ms = 0;
         self.next_heartbeat_ms = 0;
-        self.sync_ms = turn.rng.random_range(1..15);
+        self.sync_ms = ctx.rng.random_range(1..15);
         for (shard, disk) in &self.disks {
-            self.replicas.insert(*shard, Replica::boot(self.id, *shard, disk.clone(), turn));
+            self.replicas.insert(*shard, SimReplica::boot(self.id, *shard, disk.clone(), ctx));
         }
     }
 
     /// Runs one simulation step: handles queued messages, ticks the replicas and sends the heartbeats that
     /// are due.
-    pub(crate) fn tick(&mut self, turn: &mut Turn) {
-        for (from, message) in std::mem::take(&mut self.waiting) {
-            self.take(from, message, turn);
+    pub(crate) fn tick(&mut self, ctx: &mut StepContext) {
+        for (from, message) in std::mem::take(&mut self.inbox) {
+            self.handle_message(from, message, ctx);
         }
         for replica in self.replicas.values_mut() {
-            replica.tick(turn);
-            replica.renew(turn);
+            replica.tick(ctx);
+            replica.handle_corruption(ctx);
         }
-        if turn.local_ms >= self.next_heartbeat_ms {
-            self.next_heartbeat_ms = turn.local_ms + HEARTBEAT_EVERY_MS;
-            turn.out.push((METADATA, Message::Heartbeat));
+        if ctx.local_ms >= self.next_heartbeat_ms {
+            self.next_heartbeat_ms = ctx.local_ms + HEARTBEAT_INTERVAL_MS;
+            ctx.outbox.push((METADATA, SimMessage::Heartbeat));
         }
-        if turn.local_ms >= self.next_lease_heartbeat_ms {
-            self.next_lease_heartbeat_ms = turn.local_ms + timing(None).heartbeat_every_ms;
-            self.send_lease_heartbeats(turn);
+        if ctx.local_ms >= self.next_lease_heartbeat_ms {
+            self.next_lease_heartbeat_ms = ctx.local_ms + timing(None).heartbeat_interval_ms;
+            self.send_lease_heartbeats(ctx);
         }
-        if turn.rng.random_bool(0.02) {
-            self.keep_in_order(turn);
+        if ctx.rng.random_bool(0.02) {
+            self.run_maintenance(ctx);
         }
     }
 
     /// Flushes committed entries and drops the shards that have moved to other nodes.
-    fn keep_in_order(&mut self, turn: &mut Turn) {
+    fn run_maintenance(&mut self, ctx: &mut StepContext) {
         for replica in self.replicas.values() {
-            let committed = replica.machine.status(turn.local_ms).committed;
-            replica.disk.lock().flush(committed, turn.rng);
+            let committed = replica.machine.status(ctx.local_ms).committed;
+            replica.disk.lock().flush(committed, ctx.rng);
         }
         let (map, id) = (self.map.clone(), self.id);
-        let moved = |replica: &Replica| {
+        let has_moved = |replica: &SimReplica| {
             let Some(view) = map.views.get(replica.shard.0 as usize) else { return false };
             let complete = view.in_sync.len() >= map.replicas.max(map.min_insync);
-            !view.holds(id) && complete && replica.machine.may_leave(view.epoch)
+            !view.has_replica(id) && complete && replica.machine.may_be_dropped(view.epoch)
         };
-        let dropped: Vec<ShardId> = self.replicas.values().filter(|r| moved(r)).map(|r| r.shard).collect();
+        let dropped: Vec<ShardId> = self
+            .replicas
+            .values()
+            .filter(|replica| has_moved(replica))
+            .map(|replica| replica.shard)
+            .collect();
         if !dropped.is_empty() {
-            self.raise_floor(turn.mutation);
+            self.raise_min_map_version(ctx.mutation);
         }
         for shard in dropped {
             self.replicas.remove(&shard);
             self.disks.remove(&shard);
-            turn.tally.dropped += 1;
+            ctx.stats.dropped_shards += 1;
         }
     }
 
-    fn send_lease_heartbeats(&mut self, turn: &mut Turn) {
+    fn send_lease_heartbeats(&mut self, ctx: &mut StepContext) {
         let machines = self.replicas.values().map(|replica| &replica.machine);
-        let peers: BTreeSet<NodeId> = machines.flat_map(|machine| machine.heartbeats_to()).collect();
+        let peers: BTreeSet<NodeId> = machines.flat_map(|machine| machine.heartbeat_targets()).collect();
         for peer in peers {
             let session = self.session;
-            let pulses = self.pulses.entry(peer).or_insert_with(|| Pulses::new(session));
-            let pulse = pulses.send(turn.local_ms);
+            let sender = self.heartbeat_senders.entry(peer).or_insert_with(|| HeartbeatSender::new(session));
+            let header = sender.send(ctx.local_ms);
             // The mutation reports that no reply has arrived, so the state machine does not record the lease
             // that it grants.
-            let forgets = turn.mutation == Some(Mutation::AcknowledgeBeforeTheRemovedLeaseEnds);
-            let answered = if forgets { 0 } else { pulse.answered };
-            let part = |replica: &mut Replica| {
-                let part = replica.machine.heartbeat_to(turn.local_ms, peer, answered);
-                let serves = forgets && replica.machine.may_read(turn.local_ms);
+            let skips_grant_tracking = ctx.mutation == Some(ProtocolMutation::AckBeforeRemovedLeaseExpires);
+            let last_reply = if skips_grant_tracking { 0 } else { header.last_acked };
+            let part = |replica: &mut SimReplica| {
+                let part = replica.machine.prepare_heartbeat(ctx.local_ms, peer, last_reply);
+                let serves = skips_grant_tracking && replica.machine.may_read(ctx.local_ms);
                 let in_sync = replica.machine.view().in_sync.contains(&peer);
                 let forged = if serves && in_sync { timing(None).lease_ms } else { 0 };
                 part.map(|(epoch, committed, grant_ms)| {
@@ -228,105 +243,126 @@ impl Node {
             };
             let parts: Vec<HeartbeatPart> = self.replicas.values_mut().filter_map(part).collect();
             if !parts.is_empty() {
-                turn.out.push((peer, Message::LeaseHeartbeat { pulse, parts }));
+                ctx.outbox.push((peer, SimMessage::LeaseHeartbeat { pulse: header, parts }));
             }
         }
     }
 
     /// Handles a message, or queues it if the process is paused. Drops it if the process is down.
-    pub(crate) fn receive(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
-        if self.runs(turn.now_ms) {
-            self.take(from, message, turn);
-        } else if self.up {
-            self.waiting.push((from, message));
+    pub(crate) fn receive(&mut self, from: NodeId, message: SimMessage, ctx: &mut StepContext) {
+        if self.is_running(ctx.now_ms) {
+            self.handle_message(from, message, ctx);
+        } else if self.is_up {
+            self.inbox.push((from, message));
         }
     }
 
-    fn take(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
+    fn handle_message(&mut self, from: NodeId, message: SimMessage, ctx: &mut StepContext) {
         match message {
-            Message::Entries { shard, ticket, message, payloads } => {
+            SimMessage::Entries { shard, ticket, message, payloads } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.store(from, ticket, &message, &payloads, turn);
+                    replica.on_entries(from, ticket, &message, &payloads, ctx);
                 }
             }
-            Message::Ack { shard, ticket, ack } => {
+            SimMessage::Ack { shard, ticket, ack } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.acked(from, ticket, ack, turn);
+                    replica.on_ack(from, ticket, ack, ctx);
                 }
             }
-            Message::LeaseHeartbeat { pulse, parts } => {
-                self.answer_lease_heartbeat(from, pulse, &parts, turn)
+            SimMessage::LeaseHeartbeat { pulse: header, parts } => {
+                self.reply_to_lease_heartbeat(from, header, &parts, ctx)
             }
-            Message::LeaseHeartbeatAnswer { session, number, by, finds_slow, accepted, stored, asks } => {
-                self.peer_stored(from, &stored, turn);
-                self.asked_after(from, &asks);
+            SimMessage::LeaseHeartbeatReply {
+                session,
+                number,
+                responder_session,
+                finds_slow,
+                accepted,
+                stored_epochs,
+                epoch_requests,
+            } => {
+                self.on_peer_stored_epochs(from, &stored_epochs, ctx);
+                self.on_epoch_requests(from, &epoch_requests);
                 if session == self.session {
-                    self.lease_heartbeat_answered(from, (number, by), finds_slow, &accepted, turn);
+                    self.on_lease_heartbeat_reply(
+                        from,
+                        (number, responder_session),
+                        finds_slow,
+                        &accepted,
+                        ctx,
+                    );
                 }
             }
-            Message::Snapshot { shard, epoch, transfer, entries } => {
+            SimMessage::Snapshot { shard, epoch, transfer, entries } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.install(from, epoch, transfer, &entries, turn);
+                    replica.on_snapshot(from, epoch, transfer, &entries, ctx);
                 }
             }
-            Message::SnapshotDone { shard, transfer, end } => {
+            SimMessage::SnapshotDone { shard, transfer, end } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.snapshot_done(from, transfer, end, turn);
+                    replica.on_snapshot_done(from, transfer, end, ctx);
                 }
             }
-            Message::Proposed { shard, number, outcome, view, min_insync } => {
+            SimMessage::ProposalReply { shard, number, outcome, view, min_insync } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.proposed(number, outcome, view, min_insync, turn);
+                    replica.on_proposal_reply(number, outcome, view, min_insync, ctx);
                 }
             }
-            Message::Release { shard, epoch } => {
+            SimMessage::Release { shard, epoch } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.machine.released(turn.local_ms, epoch);
-                    replica.act(turn);
+                    replica.machine.on_leases_released(ctx.local_ms, epoch);
+                    replica.run_actions(ctx);
                 }
             }
-            Message::Map(map) => self.adopt(map, turn),
-            Message::Heartbeat | Message::Propose { .. } => {}
+            SimMessage::Map(map) => self.apply_map(map, ctx),
+            SimMessage::Heartbeat | SimMessage::Propose { .. } => {}
         }
     }
 
-    fn adopt(&mut self, map: Arc<Map>, turn: &mut Turn) {
+    fn apply_map(&mut self, map: Arc<SimShardMap>, ctx: &mut StepContext) {
         if map.version < self.map.version {
             return;
         }
         for (shard, view) in (0..).map(ShardId).zip(&map.views) {
-            if view.holds(self.id) && !self.replicas.contains_key(&shard) && map.version < self.floor {
-                turn.tally.not_made += 1;
-            } else if view.holds(self.id) && !self.replicas.contains_key(&shard) {
+            if view.has_replica(self.id)
+                && !self.replicas.contains_key(&shard)
+                && map.version < self.min_map_version
+            {
+                ctx.stats.stale_map_skips += 1;
+            } else if view.has_replica(self.id) && !self.replicas.contains_key(&shard) {
                 // Store the epoch with the new shard, so that the empty replica never responds in an older
                 // epoch.
-                let disk = Arc::new(Mutex::new(Disk::default()));
+                let disk = Arc::new(Mutex::new(SimDisk::default()));
                 self.disks.insert(shard, disk.clone());
-                let mut replica = Replica::boot(self.id, shard, disk, turn);
+                let mut replica = SimReplica::boot(self.id, shard, disk, ctx);
                 replica.store_epoch(view.epoch);
                 self.replicas.insert(shard, replica);
             }
             if let Some(replica) = self.replicas.get_mut(&shard) {
-                replica.configure(view.clone(), map.min_insync, turn);
+                replica.configure(view.clone(), map.min_insync, ctx);
             }
         }
         self.map = map;
     }
 
-    fn answer_lease_heartbeat(
+    fn reply_to_lease_heartbeat(
         &mut self,
         from: NodeId,
-        pulse: Pulse,
+        header: HeartbeatHeader,
         parts: &[HeartbeatPart],
-        turn: &mut Turn,
+        ctx: &mut StepContext,
     ) {
-        let answered_ms = self.answers.entry(from).or_default().answer(pulse, turn.local_ms, self.session);
-        answered_ms.inspect(|at| self.links.confirmed(turn.local_ms, from, *at));
-        let finds_slow = self.links.finds_slow(turn.local_ms, from);
-        let (mut accepted, mut stored, mut asks) = (Vec::new(), Vec::new(), Vec::new());
+        let replied_ms = self.heartbeat_responders.entry(from).or_default().record_heartbeat(
+            header,
+            ctx.local_ms,
+            self.session,
+        );
+        replied_ms.inspect(|time_ms| self.links.record_confirmation(ctx.local_ms, from, *time_ms));
+        let finds_slow = self.links.is_peer_slow(ctx.local_ms, from);
+        let (mut accepted, mut stored_epochs, mut epoch_requests) = (Vec::new(), Vec::new(), Vec::new());
         for (shard, epoch, committed, grant_ms) in parts {
-            let grant = answered_ms.filter(|_| *grant_ms > 0).map(|at| (at, *grant_ms));
-            match self.take_lease_heartbeat(from, *shard, *epoch, *committed, grant, turn) {
+            let grant = replied_ms.filter(|_| *grant_ms > 0).map(|time_ms| (time_ms, *grant_ms));
+            match self.handle_shard_heartbeat(from, *shard, *epoch, *committed, grant, ctx) {
                 // The epoch is stored while the reply is in flight, in time for the next lease heartbeat.
                 HeartbeatVerdict::StoreEpoch => {
                     if let Some(replica) = self.replicas.get_mut(shard) {
@@ -334,82 +370,111 @@ impl Node {
                     }
                 }
                 HeartbeatVerdict::Accepted => {
-                    let lies =
-                        turn.mutation == Some(Mutation::LeaveAndGoOnReading) && turn.rng.random_bool(0.05);
-                    let leaves = self.replicas.get(shard).is_some_and(|r| r.machine.is_leaving());
-                    let awaits = self.replicas.get(shard).is_some_and(|r| r.machine.awaits_primary());
-                    accepted.push(Accepted { shard: *shard, leaving: leaves || lies, awaits });
+                    let falsely_leaving = ctx.mutation == Some(ProtocolMutation::ServeReadsAfterLeaving)
+                        && ctx.rng.random_bool(0.05);
+                    let is_leaving =
+                        self.replicas.get(shard).is_some_and(|replica| replica.machine.is_leaving());
+                    let awaits_primary = self
+                        .replicas
+                        .get(shard)
+                        .is_some_and(|replica| replica.machine.needs_reconciliation());
+                    accepted.push(AcceptedHeartbeat {
+                        shard: *shard,
+                        leaving: is_leaving || falsely_leaving,
+                        awaits_primary,
+                    });
                 }
-                HeartbeatVerdict::Refused => {
-                    let skips = turn.mutation == Some(Mutation::SkipTheEpochCheck);
-                    accepted.extend(skips.then_some(Accepted {
+                HeartbeatVerdict::Rejected => {
+                    let skips_epoch_check = ctx.mutation == Some(ProtocolMutation::SkipEpochCheck);
+                    accepted.extend(skips_epoch_check.then_some(AcceptedHeartbeat {
                         shard: *shard,
                         leaving: false,
-                        awaits: false,
+                        awaits_primary: false,
                     }));
                 }
             }
             let machine = self.replicas.get(shard).map(|replica| &replica.machine);
-            stored.extend(machine.map(|machine| (*shard, machine.stored_epoch())));
-            asks.extend(machine.and_then(|machine| Some((*shard, machine.asks_after()?))));
+            stored_epochs.extend(machine.map(|machine| (*shard, machine.stored_epoch())));
+            epoch_requests.extend(machine.and_then(|machine| Some((*shard, machine.epoch_to_replace()?))));
         }
-        let Pulse { session, number, .. } = pulse;
-        let by = self.session;
-        let answer =
-            Message::LeaseHeartbeatAnswer { session, number, by, finds_slow, accepted, stored, asks };
-        turn.out.push((from, answer));
+        let HeartbeatHeader { session, number, .. } = header;
+        let responder_session = self.session;
+        let reply = SimMessage::LeaseHeartbeatReply {
+            session,
+            number,
+            responder_session,
+            finds_slow,
+            accepted,
+            stored_epochs,
+            epoch_requests,
+        };
+        ctx.outbox.push((from, reply));
     }
 
-    fn take_lease_heartbeat(
+    fn handle_shard_heartbeat(
         &mut self,
         from: NodeId,
         shard: ShardId,
         epoch: Epoch,
         committed: Seq,
         grant: Option<(u64, u64)>,
-        turn: &mut Turn,
+        ctx: &mut StepContext,
     ) -> HeartbeatVerdict {
-        let Some(replica) = self.replicas.get_mut(&shard) else { return HeartbeatVerdict::Refused };
-        let verdict = replica.machine.heartbeat(turn.local_ms, from, epoch, committed, grant);
-        replica.act(turn);
+        let Some(replica) = self.replicas.get_mut(&shard) else { return HeartbeatVerdict::Rejected };
+        let verdict = replica.machine.on_heartbeat(ctx.local_ms, from, epoch, committed, grant);
+        replica.run_actions(ctx);
         verdict
     }
 
-    fn peer_stored(&mut self, from: NodeId, stored: &[(ShardId, Epoch)], turn: &mut Turn) {
-        let believes = turn.mutation == Some(Mutation::TakeEveryAnswerForALeave);
-        for (shard, stored) in stored {
-            if let Some(replica) = self.replicas.get_mut(shard) {
-                let stored = if believes { Epoch(u64::MAX) } else { *stored };
-                replica.machine.peer_stored(turn.local_ms, from, stored);
-                replica.act(turn);
-            }
-        }
-    }
-
-    fn asked_after(&mut self, from: NodeId, asks: &[(ShardId, Epoch)]) {
-        for (shard, epoch) in asks {
-            if let Some(replica) = self.replicas.get_mut(shard) {
-                replica.machine.asked_after(from, *epoch);
-            }
-        }
-    }
-
-    fn lease_heartbeat_answered(
+    fn on_peer_stored_epochs(
         &mut self,
         from: NodeId,
-        (number, by): (u64, u64),
-        finds_slow: bool,
-        accepted: &[Accepted],
-        turn: &mut Turn,
+        stored_epochs: &[(ShardId, Epoch)],
+        ctx: &mut StepContext,
     ) {
-        let sent_ms = self.pulses.get_mut(&from).and_then(|pulses| pulses.answered(number, by));
+        let trusts_any_reply = ctx.mutation == Some(ProtocolMutation::TreatAnyReplyAsRemovalAck);
+        for (shard, stored_epoch) in stored_epochs {
+            if let Some(replica) = self.replicas.get_mut(shard) {
+                let stored_epoch = if trusts_any_reply { Epoch(u64::MAX) } else { *stored_epoch };
+                replica.machine.on_peer_epoch_stored(ctx.local_ms, from, stored_epoch);
+                replica.run_actions(ctx);
+            }
+        }
+    }
+
+    fn on_epoch_requests(&mut self, from: NodeId, epoch_requests: &[(ShardId, Epoch)]) {
+        for (shard, epoch) in epoch_requests {
+            if let Some(replica) = self.replicas.get_mut(shard) {
+                replica.machine.on_epoch_requested(from, *epoch);
+            }
+        }
+    }
+
+    fn on_lease_heartbeat_reply(
+        &mut self,
+        from: NodeId,
+        (number, responder_session): (u64, u64),
+        finds_slow: bool,
+        accepted: &[AcceptedHeartbeat],
+        ctx: &mut StepContext,
+    ) {
+        let sent_ms = self
+            .heartbeat_senders
+            .get_mut(&from)
+            .and_then(|sender| sender.record_ack(number, responder_session));
         let Some(sent_ms) = sent_ms else { return };
-        self.links.answered(turn.local_ms, from, sent_ms);
-        for Accepted { shard, leaving, awaits } in accepted.iter().copied() {
+        self.links.record_ack(ctx.local_ms, from, sent_ms);
+        for AcceptedHeartbeat { shard, leaving, awaits_primary } in accepted.iter().copied() {
             if let Some(replica) = self.replicas.get_mut(&shard) {
-                let answer = HeartbeatAnswer { number, sent_ms, leaving, awaits, finds_slow };
-                replica.machine.heartbeat_answered(turn.local_ms, from, answer);
-                replica.act(turn);
+                let reply = HeartbeatAck {
+                    number,
+                    sent_ms,
+                    leaving,
+                    needs_reconciliation: awaits_primary,
+                    reports_slow: finds_slow,
+                };
+                replica.machine.on_heartbeat_ack(ctx.local_ms, from, reply);
+                replica.run_actions(ctx);
             }
         }
     }

@@ -2,78 +2,78 @@
 
 use rand::Rng;
 use tricord_model::Epoch;
-use tricord_replication::{Position, Renewal};
+use tricord_replication::{LogPosition, ResyncAction};
 
-use crate::mutation::Mutation;
-use crate::node::Turn;
-use crate::replica::Replica;
+use crate::mutation::ProtocolMutation;
+use crate::node::StepContext;
+use crate::replica::SimReplica;
 
-impl Replica {
+impl SimReplica {
     /// If the replica is corrupt, randomly takes the next step toward a resync.
-    pub(crate) fn renew(&mut self, turn: &mut Turn) {
-        if !self.disk.lock().damaged {
+    pub(crate) fn handle_corruption(&mut self, ctx: &mut StepContext) {
+        if !self.disk.lock().corrupt {
             if std::mem::take(&mut self.leaving) {
-                self.machine.stay(turn.local_ms);
+                self.machine.cancel_resignation(ctx.local_ms);
             }
             return;
         }
-        if turn.rng.random_bool(0.002) {
+        if ctx.rng.random_bool(0.002) {
             // Retention has deleted the corrupt windows.
-            self.disk.lock().damaged = false;
+            self.disk.lock().corrupt = false;
             return;
         }
-        if !turn.rng.random_bool(0.1) {
+        if !ctx.rng.random_bool(0.1) {
             return;
         }
-        match self.machine.renewal() {
-            Renewal::Leave if !self.leaving => {
+        match self.machine.resync_action() {
+            ResyncAction::Leave if !self.leaving => {
                 self.leaving = true;
                 self.machine.resign();
-                turn.tally.left += 1;
+                ctx.stats.leave_requests += 1;
             }
-            Renewal::Resync | Renewal::Ask => self.begin_anew(turn),
-            Renewal::Leave | Renewal::Wait => {}
+            ResyncAction::Resync | ResyncAction::RequestEpoch => self.start_resync(ctx),
+            ResyncAction::Leave | ResyncAction::Wait => {}
         }
     }
 
     /// Resets a joiner to empty, or requests the new epoch that this requires.
-    fn begin_anew(&mut self, turn: &mut Turn) {
-        let asked = self.machine.asks_after();
-        let forced = turn.mutation == Some(Mutation::BeginAnewWhereOthersCountOnIt);
-        match self.machine.renewal() {
-            Renewal::Ask if !forced => {
-                self.machine.ask_for_epoch();
-                turn.tally.asked += u64::from(asked != self.machine.asks_after());
+    fn start_resync(&mut self, ctx: &mut StepContext) {
+        let previous_request = self.machine.epoch_to_replace();
+        let forced = ctx.mutation == Some(ProtocolMutation::ResyncWithoutNewEpoch);
+        match self.machine.resync_action() {
+            ResyncAction::RequestEpoch if !forced => {
+                self.machine.request_new_epoch();
+                ctx.stats.epoch_requests += u64::from(previous_request != self.machine.epoch_to_replace());
             }
-            Renewal::Resync | Renewal::Ask => {
-                self.machine.installed(Position::default());
-                turn.tally.renewed += 1;
+            ResyncAction::Resync | ResyncAction::RequestEpoch => {
+                self.machine.on_snapshot_installed(LogPosition::default());
+                ctx.stats.resyncs += 1;
             }
-            Renewal::Leave | Renewal::Wait => return,
+            ResyncAction::Leave | ResyncAction::Wait => return,
         }
         self.leaving = false;
-        self.machine.stay(turn.local_ms);
-        self.act(turn);
+        self.machine.cancel_resignation(ctx.local_ms);
+        self.run_actions(ctx);
     }
 
     /// Returns true if the replica is corrupt and must reject messages of `epoch`. May start a resync.
-    pub(crate) fn withholds(&mut self, epoch: Epoch, turn: &mut Turn) -> bool {
-        if !self.disk.lock().damaged {
+    pub(crate) fn should_reject(&mut self, epoch: Epoch, ctx: &mut StepContext) -> bool {
+        if !self.disk.lock().corrupt {
             return false;
         }
         if self.machine.view().epoch >= epoch {
-            self.begin_anew(turn);
+            self.start_resync(ctx);
         }
-        self.machine.withholds(epoch)
+        self.machine.should_defer_append(epoch)
     }
 
     /// Discards the old data when the first entry after a reset arrives.
-    pub(crate) fn make_room(&mut self) {
+    pub(crate) fn discard_old_data(&mut self) {
         let mut disk = self.disk.lock();
-        if self.machine.last() == Position::default() && disk.len() > 0 {
+        if self.machine.last_position() == LogPosition::default() && disk.len() > 0 {
             disk.install(Vec::new());
-            self.syncs.clear();
-            self.owed.clear();
+            self.pending_syncs.clear();
+            self.pending_acks.clear();
         }
     }
 }

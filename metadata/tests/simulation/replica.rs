@@ -7,54 +7,54 @@ use parking_lot::Mutex;
 use rand::Rng;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
-    Ack, AckResult, Action, Boot, Entries, OlderEpochs, Position, ProposalOutcome, Shard, SnapshotVerdict,
-    Timing, Verdict, View,
+    AckResult, AppendAck, AppendMessage, AppendVerdict, BootState, EpochLookup, LogPosition, ProposalOutcome,
+    ReplicaAction, ReplicaConfig, ReplicationTiming, ShardStateMachine, SnapshotVerdict,
 };
 
-use crate::disk::{Disk, Entry};
-use crate::ledger::News;
-use crate::mutation::Mutation;
-use crate::network::{METADATA, Message};
-use crate::node::Turn;
+use crate::disk::{SimDisk, WalEntry};
+use crate::ledger::ReplicaEvent;
+use crate::mutation::ProtocolMutation;
+use crate::network::{METADATA, SimMessage};
+use crate::node::StepContext;
 
 /// Timeout for sending entries to a follower.
-const CALL_LIMIT_MS: u64 = 300;
-const SNAPSHOT_LIMIT_MS: u64 = 1_500;
-const PROPOSAL_LIMIT_MS: u64 = 500;
+const CALL_TIMEOUT_MS: u64 = 300;
+const SNAPSHOT_TIMEOUT_MS: u64 = 1_500;
+const PROPOSAL_TIMEOUT_MS: u64 = 500;
 
-struct Epochs(Arc<Mutex<Disk>>);
+struct DiskEpochLookup(Arc<Mutex<SimDisk>>);
 
-impl OlderEpochs for Epochs {
+impl EpochLookup for DiskEpochLookup {
     fn epoch_at(&self, seq: Seq) -> Option<Epoch> {
         self.0.lock().epoch_at(seq)
     }
 }
 
 /// An in-flight message with entries for a follower. `end` is the position of its last entry.
-struct Call {
-    until_ms: u64,
+struct PendingCall {
+    deadline_ms: u64,
     to: NodeId,
     ticket: u64,
-    end: Position,
+    end: LogPosition,
 }
 
 /// An acknowledgement that is sent after the WAL is synced up to `end`.
-pub(crate) struct Owed {
+pub(crate) struct PendingAck {
     to: NodeId,
     ticket: u64,
     epoch: Epoch,
-    end: Position,
+    end: LogPosition,
 }
 
-pub(crate) struct Replica {
+pub(crate) struct SimReplica {
     node: NodeId,
     pub(crate) shard: ShardId,
-    pub(crate) disk: Arc<Mutex<Disk>>,
-    pub(crate) machine: Shard,
+    pub(crate) disk: Arc<Mutex<SimDisk>>,
+    pub(crate) machine: ShardStateMachine,
     /// The completion time of each pending sync, and the WAL length that it makes durable.
-    pub(crate) syncs: Vec<(u64, usize)>,
-    pub(crate) owed: Vec<Owed>,
-    calls: Vec<Call>,
+    pub(crate) pending_syncs: Vec<(u64, usize)>,
+    pub(crate) pending_acks: Vec<PendingAck>,
+    calls: Vec<PendingCall>,
     snapshots: Vec<(u64, NodeId, u64)>,
     proposal: Option<(u64, u64)>,
     next_number: u64,
@@ -64,11 +64,11 @@ pub(crate) struct Replica {
 
 /// Returns the protocol timing. It has the proportions of production but is shorter, so that a run covers
 /// many timeouts.
-pub(crate) fn timing(mutation: Option<Mutation>) -> Timing {
-    Timing {
+pub(crate) fn timing(mutation: Option<ProtocolMutation>) -> ReplicationTiming {
+    ReplicationTiming {
         lease_ms: 400,
-        grace_ms: if mutation == Some(Mutation::ServeBeforeReconciling) { 0 } else { 500 },
-        heartbeat_every_ms: 50,
+        grace_ms: if mutation == Some(ProtocolMutation::ServeBeforeReconciling) { 0 } else { 500 },
+        heartbeat_interval_ms: 50,
         follower_timeout_ms: 400,
         retry_ms: 40,
         confirm_ms: 1_000,
@@ -76,34 +76,34 @@ pub(crate) fn timing(mutation: Option<Mutation>) -> Timing {
     }
 }
 
-impl Replica {
+impl SimReplica {
     /// Creates a replica from its disk, as a node does at startup.
-    pub(crate) fn boot(node: NodeId, shard: ShardId, disk: Arc<Mutex<Disk>>, turn: &Turn) -> Self {
+    pub(crate) fn boot(node: NodeId, shard: ShardId, disk: Arc<Mutex<SimDisk>>, ctx: &StepContext) -> Self {
         let (end, committed, stored_epoch) = {
             let disk = disk.lock();
             (disk.end(), disk.committed, disk.stored_epoch)
         };
-        let forgets = turn.mutation == Some(Mutation::ForgetTheStoredEpoch);
-        let boot = Boot {
+        let loses_epoch = ctx.mutation == Some(ProtocolMutation::LoseStoredEpoch);
+        let boot = BootState {
             node,
             shard,
             end,
             committed,
-            stored_epoch: if forgets { Epoch(stored_epoch.0.saturating_sub(1)) } else { stored_epoch },
-            now_ms: turn.local_ms,
-            older: Box::new(Epochs(disk.clone())),
+            stored_epoch: if loses_epoch { Epoch(stored_epoch.0.saturating_sub(1)) } else { stored_epoch },
+            now_ms: ctx.local_ms,
+            epoch_lookup: Box::new(DiskEpochLookup(disk.clone())),
         };
         Self {
             node,
             shard,
             disk,
-            machine: Shard::new(boot, timing(turn.mutation)),
-            syncs: Vec::new(),
-            owed: Vec::new(),
+            machine: ShardStateMachine::new(boot, timing(ctx.mutation)),
+            pending_syncs: Vec::new(),
+            pending_acks: Vec::new(),
             calls: Vec::new(),
             snapshots: Vec::new(),
             proposal: None,
-            next_number: turn.fresh_number(),
+            next_number: ctx.unique_id_base(),
             leaving: false,
         }
     }
@@ -112,323 +112,336 @@ impl Replica {
         let mut disk = self.disk.lock();
         disk.stored_epoch = disk.stored_epoch.max(epoch);
         drop(disk);
-        self.machine.epoch_stored(epoch);
+        self.machine.on_epoch_stored(epoch);
     }
 
-    pub(crate) fn configure(&mut self, view: View, min_insync: usize, turn: &mut Turn) {
+    pub(crate) fn configure(&mut self, view: ReplicaConfig, min_insync: usize, ctx: &mut StepContext) {
         if view.epoch > self.machine.stored_epoch() {
             self.store_epoch(view.epoch);
         }
-        let leads = view.primary == Some(self.node);
-        if turn.mutation == Some(Mutation::ReleaseWhatStillRuns)
+        let is_primary = view.primary == Some(self.node);
+        if ctx.mutation == Some(ProtocolMutation::ReleaseActiveLeases)
             && let Some(primary) = view.primary.filter(|_| view.epoch > self.machine.view().epoch)
         {
-            turn.out.push((primary, Message::Release { shard: self.shard, epoch: view.epoch }));
+            ctx.outbox.push((primary, SimMessage::Release { shard: self.shard, epoch: view.epoch }));
         }
-        self.machine.configure(turn.local_ms, view, min_insync);
-        self.act(turn);
-        if leads && turn.mutation == Some(Mutation::ServeBeforeReconciling) {
-            self.forge_answers(turn);
+        self.machine.configure(ctx.local_ms, view, min_insync);
+        self.run_actions(ctx);
+        if is_primary && ctx.mutation == Some(ProtocolMutation::ServeBeforeReconciling) {
+            self.forge_acks(ctx);
         }
     }
 
     /// Fills an empty replica with the entries of a backup, then reinitializes it as after a restart.
-    pub(crate) fn fill(&mut self, payloads: &[u64], turn: &mut Turn) {
-        let place =
-            |(at, payload): (usize, &u64)| (Position { seq: Seq(at as u64 + 1), epoch: Epoch(0) }, *payload);
-        self.disk.lock().install(payloads.iter().enumerate().map(place).collect());
-        *self = Self::boot(self.node, self.shard, self.disk.clone(), turn);
-        turn.news.push(News::Committed(self.shard, Seq(payloads.len() as u64)));
+    pub(crate) fn restore(&mut self, payloads: &[u64], ctx: &mut StepContext) {
+        let to_entry = |(index, payload): (usize, &u64)| {
+            (LogPosition { seq: Seq(index as u64 + 1), epoch: Epoch(0) }, *payload)
+        };
+        self.disk.lock().install(payloads.iter().enumerate().map(to_entry).collect());
+        *self = Self::boot(self.node, self.shard, self.disk.clone(), ctx);
+        ctx.events.push(ReplicaEvent::Committed(self.shard, Seq(payloads.len() as u64)));
     }
 
-    pub(crate) fn log_failed(&mut self) {
-        self.syncs.clear();
-        self.owed.clear();
-        self.machine.log_failed();
+    pub(crate) fn on_wal_failure(&mut self) {
+        self.pending_syncs.clear();
+        self.pending_acks.clear();
+        self.machine.on_log_failed();
     }
 
     /// Appends a client write. Returns false if the replica does not accept writes.
-    pub(crate) fn write(&mut self, payload: u64, turn: &mut Turn) -> bool {
-        if self.machine.writable(turn.local_ms, self.machine.view().epoch).is_err() {
+    pub(crate) fn write(&mut self, payload: u64, ctx: &mut StepContext) -> bool {
+        if self.machine.check_writable(ctx.local_ms, self.machine.view().epoch).is_err() {
             return false;
         }
-        let place = self.machine.append(turn.local_ms);
+        let position = self.machine.append(ctx.local_ms);
         let mut disk = self.disk.lock();
-        disk.append((place, payload));
-        self.syncs.push((turn.now_ms + turn.sync_ms, disk.len()));
+        disk.append((position, payload));
+        self.pending_syncs.push((ctx.now_ms + ctx.sync_ms, disk.len()));
         drop(disk);
-        self.act(turn);
+        self.run_actions(ctx);
         true
     }
 
     /// Completes the syncs that are due, expires requests and sends the acknowledgements that have become
     /// durable.
-    pub(crate) fn tick(&mut self, turn: &mut Turn) {
-        let now_ms = turn.now_ms;
-        let due = self.syncs.iter().filter(|(at, _)| *at <= now_ms).map(|(_, len)| *len).max();
+    pub(crate) fn tick(&mut self, ctx: &mut StepContext) {
+        let now_ms = ctx.now_ms;
+        let due =
+            self.pending_syncs.iter().filter(|(done_ms, _)| *done_ms <= now_ms).map(|(_, len)| *len).max();
         if let Some(len) = due {
-            self.syncs.retain(|(at, _)| *at > now_ms);
+            self.pending_syncs.retain(|(done_ms, _)| *done_ms > now_ms);
             self.disk.lock().sync(len);
         }
         let durable = self.disk.lock().durable();
-        self.machine.durable(turn.local_ms, durable);
-        self.machine.tick(turn.local_ms);
-        self.time_out(turn.local_ms);
-        let owed = std::mem::take(&mut self.owed);
-        for one in owed {
-            if durable >= one.end.seq {
-                let ack = self.machine.acknowledge(one.epoch, one.end);
-                turn.out.push((one.to, Message::Ack { shard: self.shard, ticket: one.ticket, ack }));
+        self.machine.on_durable(ctx.local_ms, durable);
+        self.machine.tick(ctx.local_ms);
+        self.expire_requests(ctx.local_ms);
+        let pending_acks = std::mem::take(&mut self.pending_acks);
+        for pending in pending_acks {
+            if durable >= pending.end.seq {
+                let ack = self.machine.build_ack(pending.epoch, pending.end);
+                ctx.outbox
+                    .push((pending.to, SimMessage::Ack { shard: self.shard, ticket: pending.ticket, ack }));
             } else {
-                self.owed.push(one);
+                self.pending_acks.push(pending);
             }
         }
-        self.act(turn);
+        self.run_actions(ctx);
     }
 
-    fn time_out(&mut self, local_ms: u64) {
+    fn expire_requests(&mut self, local_ms: u64) {
         let machine = &mut self.machine;
         self.calls.retain(|call| {
-            if call.until_ms <= local_ms {
-                machine.send_failed(local_ms, call.to, call.ticket);
+            if call.deadline_ms <= local_ms {
+                machine.on_send_failed(local_ms, call.to, call.ticket);
             }
-            call.until_ms > local_ms
+            call.deadline_ms > local_ms
         });
-        self.snapshots.retain(|(until_ms, to, _)| {
-            if *until_ms <= local_ms {
-                machine.snapshot_done(local_ms, *to, None);
+        self.snapshots.retain(|(deadline_ms, to, _)| {
+            if *deadline_ms <= local_ms {
+                machine.on_snapshot_done(local_ms, *to, None);
             }
-            *until_ms > local_ms
+            *deadline_ms > local_ms
         });
-        if self.proposal.is_some_and(|(_, until_ms)| until_ms <= local_ms) {
+        if self.proposal.is_some_and(|(_, deadline_ms)| deadline_ms <= local_ms) {
             self.proposal = None;
-            machine.proposed(local_ms, ProposalOutcome::Unknown);
+            machine.on_proposal_outcome(local_ms, ProposalOutcome::Unknown);
         }
     }
 
     /// Runs the actions that the state machine requests until there are none left.
-    pub(crate) fn act(&mut self, turn: &mut Turn) {
+    pub(crate) fn run_actions(&mut self, ctx: &mut StepContext) {
         loop {
-            let actions = self.machine.actions();
+            let actions = self.machine.take_actions();
             if actions.is_empty() {
                 return;
             }
             for action in actions {
                 match action {
-                    Action::Send(to) => self.send(to, turn),
-                    Action::Snapshot(to) => self.send_snapshot(to, turn),
-                    Action::Propose(proposed) => self.propose(proposed, turn),
-                    Action::Acknowledge(seq) => {
+                    ReplicaAction::Send(to) => self.send(to, ctx),
+                    ReplicaAction::Snapshot(to) => self.send_snapshot(to, ctx),
+                    ReplicaAction::Propose(proposed) => self.propose(proposed, ctx),
+                    ReplicaAction::Acknowledge(seq) => {
                         let epoch = self.machine.view().epoch;
-                        turn.news.push(News::Acknowledged(self.shard, epoch, seq));
+                        ctx.events.push(ReplicaEvent::Acknowledged(self.shard, epoch, seq));
                     }
-                    Action::Commit(seq) => turn.news.push(News::Committed(self.shard, seq)),
-                    Action::Release(to, epoch) => {
-                        turn.tally.releases += 1;
-                        turn.out.push((to, Message::Release { shard: self.shard, epoch }));
+                    ReplicaAction::Commit(seq) => ctx.events.push(ReplicaEvent::Committed(self.shard, seq)),
+                    ReplicaAction::Release(to, epoch) => {
+                        ctx.stats.releases += 1;
+                        ctx.outbox.push((to, SimMessage::Release { shard: self.shard, epoch }));
                     }
-                    Action::SteppedDown | Action::Refresh => {}
+                    ReplicaAction::SteppedDown | ReplicaAction::Refresh => {}
                 }
             }
         }
     }
 
-    fn send(&mut self, to: NodeId, turn: &mut Turn) {
-        let Some(plan) = self.machine.plan(turn.local_ms, to) else { return };
-        let most = turn.rng.random_range(1..20);
+    fn send(&mut self, to: NodeId, ctx: &mut StepContext) {
+        let Some(plan) = self.machine.next_message(ctx.local_ms, to) else { return };
+        let max_entries = ctx.rng.random_range(1..20);
         let disk = self.disk.lock();
-        let entries = match disk.after(plan.previous.seq, most) {
+        let entries = match disk.entries_after(plan.previous.seq, max_entries) {
             Some(entries) => entries,
             None if plan.last > plan.previous.seq => {
                 drop(disk);
-                self.machine.needs_snapshot(to, plan.ticket);
+                self.machine.on_entries_trimmed(to, plan.ticket);
                 return;
             }
             None => &[],
         };
-        let positions: Vec<Position> = entries.iter().map(|entry| entry.0).collect();
+        let positions: Vec<LogPosition> = entries.iter().map(|entry| entry.0).collect();
         let payloads = entries.iter().map(|entry| entry.1).collect();
         drop(disk);
         let end = positions.last().copied().unwrap_or(plan.previous);
-        let message = Entries {
+        let message = AppendMessage {
             epoch: plan.epoch,
             epoch_start: plan.epoch_start,
             previous: plan.previous,
             entries: positions,
             committed: plan.committed,
         };
-        turn.out.push((to, Message::Entries { shard: self.shard, ticket: plan.ticket, message, payloads }));
-        self.calls.push(Call { until_ms: turn.local_ms + CALL_LIMIT_MS, to, ticket: plan.ticket, end });
+        ctx.outbox
+            .push((to, SimMessage::Entries { shard: self.shard, ticket: plan.ticket, message, payloads }));
+        self.calls.push(PendingCall {
+            deadline_ms: ctx.local_ms + CALL_TIMEOUT_MS,
+            to,
+            ticket: plan.ticket,
+            end,
+        });
     }
 
-    fn send_snapshot(&mut self, to: NodeId, turn: &mut Turn) {
-        let committed = self.machine.status(turn.local_ms).committed;
-        if self.disk.lock().damaged {
-            self.machine.snapshot_done(turn.local_ms, to, None);
+    fn send_snapshot(&mut self, to: NodeId, ctx: &mut StepContext) {
+        let committed = self.machine.status(ctx.local_ms).committed;
+        if self.disk.lock().corrupt {
+            self.machine.on_snapshot_done(ctx.local_ms, to, None);
             return;
         }
         let mut entries = self.disk.lock().snapshot(committed);
-        if turn.mutation == Some(Mutation::AdmitAJoinerWithAHole) {
+        if ctx.mutation == Some(ProtocolMutation::AdmitJoinerWithGap) {
             let middle = entries.len() / 2;
             entries.iter_mut().skip(middle).take(1).for_each(|entry| entry.1 = 0);
         }
         self.next_number += 1;
         let (shard, epoch, transfer) = (self.shard, self.machine.view().epoch, self.next_number);
-        turn.out.push((to, Message::Snapshot { shard, epoch, transfer, entries: Arc::new(entries) }));
-        self.snapshots.push((turn.local_ms + SNAPSHOT_LIMIT_MS, to, transfer));
+        ctx.outbox.push((to, SimMessage::Snapshot { shard, epoch, transfer, entries: Arc::new(entries) }));
+        self.snapshots.push((ctx.local_ms + SNAPSHOT_TIMEOUT_MS, to, transfer));
     }
 
-    fn propose(&mut self, proposed: View, turn: &mut Turn) {
+    fn propose(&mut self, proposed: ReplicaConfig, ctx: &mut StepContext) {
         self.next_number += 1;
-        self.proposal = Some((self.next_number, turn.local_ms + PROPOSAL_LIMIT_MS));
-        let message = Message::Propose { shard: self.shard, number: self.next_number, proposed };
-        turn.out.push((METADATA, message));
+        self.proposal = Some((self.next_number, ctx.local_ms + PROPOSAL_TIMEOUT_MS));
+        let message = SimMessage::Propose { shard: self.shard, number: self.next_number, proposed };
+        ctx.outbox.push((METADATA, message));
     }
 
-    pub(crate) fn proposed(
+    pub(crate) fn on_proposal_reply(
         &mut self,
         number: u64,
         outcome: ProposalOutcome,
-        view: View,
+        view: ReplicaConfig,
         min_insync: usize,
-        turn: &mut Turn,
+        ctx: &mut StepContext,
     ) {
-        self.configure(view, min_insync, turn);
-        if self.proposal.is_some_and(|(asked, _)| asked == number) {
+        self.configure(view, min_insync, ctx);
+        if self.proposal.is_some_and(|(pending_number, _)| pending_number == number) {
             self.proposal = None;
-            self.machine.proposed(turn.local_ms, outcome);
-            self.act(turn);
+            self.machine.on_proposal_outcome(ctx.local_ms, outcome);
+            self.run_actions(ctx);
         }
     }
 
-    pub(crate) fn acked(&mut self, from: NodeId, ticket: u64, ack: Ack, turn: &mut Turn) {
+    pub(crate) fn on_ack(&mut self, from: NodeId, ticket: u64, ack: AppendAck, ctx: &mut StepContext) {
         self.calls.retain(|call| (call.to, call.ticket) != (from, ticket));
-        self.machine.acked(turn.local_ms, from, ticket, ack);
-        if turn.mutation == Some(Mutation::AcknowledgeBeforeTheSlowest) && ack.result == AckResult::Ok {
-            self.forge_answers(turn);
+        self.machine.on_append_ack(ctx.local_ms, from, ticket, ack);
+        if ctx.mutation == Some(ProtocolMutation::AckBeforeSlowestFollower) && ack.result == AckResult::Ok {
+            self.forge_acks(ctx);
         }
-        self.act(turn);
+        self.run_actions(ctx);
     }
 
     /// Treats every in-flight call as acknowledged. Used by mutations.
-    fn forge_answers(&mut self, turn: &Turn) {
+    fn forge_acks(&mut self, ctx: &StepContext) {
         for call in std::mem::take(&mut self.calls) {
             let (epoch, committed) = (self.machine.view().epoch, Seq(0));
-            let ack = Ack { epoch, result: AckResult::Ok, durable: call.end, committed };
-            self.machine.acked(turn.local_ms, call.to, call.ticket, ack);
+            let ack = AppendAck { epoch, result: AckResult::Ok, durable: call.end, committed };
+            self.machine.on_append_ack(ctx.local_ms, call.to, call.ticket, ack);
         }
     }
 
-    pub(crate) fn snapshot_done(&mut self, from: NodeId, transfer: u64, end: Seq, turn: &mut Turn) {
-        let known = self.snapshots.len();
+    pub(crate) fn on_snapshot_done(&mut self, from: NodeId, transfer: u64, end: Seq, ctx: &mut StepContext) {
+        let pending_count = self.snapshots.len();
         self.snapshots.retain(|(_, to, number)| (*to, *number) != (from, transfer));
-        if self.snapshots.len() < known {
-            self.machine.snapshot_done(turn.local_ms, from, Some(end));
-            self.act(turn);
+        if self.snapshots.len() < pending_count {
+            self.machine.on_snapshot_done(ctx.local_ms, from, Some(end));
+            self.run_actions(ctx);
         }
     }
 
     /// Handles entries from a primary.
-    pub(crate) fn store(
+    pub(crate) fn on_entries(
         &mut self,
         from: NodeId,
         ticket: u64,
-        message: &Entries,
+        message: &AppendMessage,
         payloads: &[u64],
-        turn: &mut Turn,
+        ctx: &mut StepContext,
     ) {
-        let skips = turn.mutation == Some(Mutation::SkipTheEpochCheck);
-        if skips && message.epoch < self.machine.stored_epoch() {
+        let skips_epoch_check = ctx.mutation == Some(ProtocolMutation::SkipEpochCheck);
+        if skips_epoch_check && message.epoch < self.machine.stored_epoch() {
             let durable = message.entries.last().copied().unwrap_or(message.previous);
-            let ack = Ack { epoch: message.epoch, result: AckResult::Ok, durable, committed: Seq(0) };
-            turn.out.push((from, Message::Ack { shard: self.shard, ticket, ack }));
+            let ack = AppendAck { epoch: message.epoch, result: AckResult::Ok, durable, committed: Seq(0) };
+            ctx.outbox.push((from, SimMessage::Ack { shard: self.shard, ticket, ack }));
             return;
         }
-        if self.withholds(message.epoch, turn) {
-            let (epoch, durable) = (self.machine.stored_epoch(), Position::default());
-            let ack = Ack { epoch, result: AckResult::Failed, durable, committed: Seq(0) };
-            turn.out.push((from, Message::Ack { shard: self.shard, ticket, ack }));
+        if self.should_reject(message.epoch, ctx) {
+            let (epoch, durable) = (self.machine.stored_epoch(), LogPosition::default());
+            let ack = AppendAck { epoch, result: AckResult::Failed, durable, committed: Seq(0) };
+            ctx.outbox.push((from, SimMessage::Ack { shard: self.shard, ticket, ack }));
             return;
         }
         loop {
-            match self.machine.receive(from, message) {
-                Verdict::StoreEpoch => self.store_epoch(message.epoch),
-                Verdict::Answer(ack) => {
-                    turn.out.push((from, Message::Ack { shard: self.shard, ticket, ack }));
+            match self.machine.on_append(from, message) {
+                AppendVerdict::StoreEpoch => self.store_epoch(message.epoch),
+                AppendVerdict::Respond(ack) => {
+                    ctx.outbox.push((from, SimMessage::Ack { shard: self.shard, ticket, ack }));
                     break;
                 }
-                Verdict::Cut(after) => {
+                AppendVerdict::Truncate(after) => {
                     // Truncation also syncs the remaining entries.
-                    self.disk.lock().cut(after);
-                    self.syncs.clear();
-                    self.machine.durable(turn.local_ms, after);
-                    self.machine.cut(after);
-                    turn.tally.cuts += 1;
+                    self.disk.lock().truncate(after);
+                    self.pending_syncs.clear();
+                    self.machine.on_durable(ctx.local_ms, after);
+                    self.machine.on_truncated(after);
+                    ctx.stats.truncations += 1;
                 }
-                Verdict::Append(_) if turn.broken => {
-                    let (epoch, durable) = (self.machine.stored_epoch(), Position::default());
-                    let ack = Ack { epoch, result: AckResult::Failed, durable, committed: Seq(0) };
-                    turn.out.push((from, Message::Ack { shard: self.shard, ticket, ack }));
+                AppendVerdict::Append(_) if ctx.wal_failed => {
+                    let (epoch, durable) = (self.machine.stored_epoch(), LogPosition::default());
+                    let ack = AppendAck { epoch, result: AckResult::Failed, durable, committed: Seq(0) };
+                    ctx.outbox.push((from, SimMessage::Ack { shard: self.shard, ticket, ack }));
                     break;
                 }
-                Verdict::Append(skip) => {
-                    self.make_room();
+                AppendVerdict::Append(skip) => {
+                    self.discard_old_data();
                     let new = message.entries.get(skip..).unwrap_or_default();
                     self.machine.append_as_follower(new);
                     let entries = message.entries.iter().copied().zip(payloads.iter().copied()).skip(skip);
                     let mut disk = self.disk.lock();
-                    entries.for_each(|entry: Entry| disk.append(entry));
-                    self.syncs.push((turn.now_ms + turn.sync_ms, disk.len()));
+                    entries.for_each(|entry: WalEntry| disk.append(entry));
+                    self.pending_syncs.push((ctx.now_ms + ctx.sync_ms, disk.len()));
                     drop(disk);
                     let end = message.entries.last().copied().unwrap_or(message.previous);
-                    self.owed.push(Owed { to: from, ticket, epoch: message.epoch, end });
+                    self.pending_acks.push(PendingAck { to: from, ticket, epoch: message.epoch, end });
                     break;
                 }
             }
         }
-        self.act(turn);
+        self.run_actions(ctx);
     }
 
-    pub(crate) fn install(
+    pub(crate) fn on_snapshot(
         &mut self,
         from: NodeId,
         epoch: Epoch,
         transfer: u64,
-        entries: &[Entry],
-        turn: &mut Turn,
+        entries: &[WalEntry],
+        ctx: &mut StepContext,
     ) {
-        let end = entries.last().map_or(Position::default(), |entry| entry.0);
-        let done = |end| Message::SnapshotDone { shard: self.shard, transfer, end };
-        let asked = self.machine.asks_after();
+        let end = entries.last().map_or(LogPosition::default(), |entry| entry.0);
+        let done = |end| SimMessage::SnapshotDone { shard: self.shard, transfer, end };
+        let previous_request = self.machine.epoch_to_replace();
         let verdict = self.machine.validate_snapshot(from, epoch, end.seq);
-        let asks = verdict == SnapshotVerdict::Refused && self.machine.asks_after() == Some(epoch);
-        turn.tally.refused += u64::from(asks && asked.is_none());
+        let requests_new_epoch =
+            verdict == SnapshotVerdict::Rejected && self.machine.epoch_to_replace() == Some(epoch);
+        ctx.stats.rejected_snapshots += u64::from(requests_new_epoch && previous_request.is_none());
         match verdict {
-            _ if asks && turn.mutation == Some(Mutation::TakeASnapshotAfterARestart) => {}
+            _ if requests_new_epoch
+                && ctx.mutation == Some(ProtocolMutation::InstallSnapshotAfterRestart) => {}
             SnapshotVerdict::Install => {}
-            SnapshotVerdict::Held(held) => return turn.out.push((from, done(held))),
-            SnapshotVerdict::Refused => return,
+            SnapshotVerdict::AlreadyStored(held) => return ctx.outbox.push((from, done(held))),
+            SnapshotVerdict::Rejected => return,
         }
-        if turn.rng.random_bool(0.05) {
+        if ctx.rng.random_bool(0.05) {
             // The installation fails partway and leaves the replica empty. Discard this step's commit events,
             // which have had no effect yet.
             let shard = self.shard;
-            turn.news.retain(|news| !matches!(news, News::Committed(of, _) if *of == shard));
+            ctx.events.retain(
+                |event| !matches!(event, ReplicaEvent::Committed(event_shard, _) if *event_shard == shard),
+            );
             self.disk.lock().install(Vec::new());
-            self.syncs.clear();
-            self.owed.clear();
-            self.machine.installed(Position::default());
-            if turn.rng.random_bool(0.5) {
-                turn.gone = Some(shard);
+            self.pending_syncs.clear();
+            self.pending_acks.clear();
+            self.machine.on_snapshot_installed(LogPosition::default());
+            if ctx.rng.random_bool(0.5) {
+                ctx.lost_shard = Some(shard);
             }
             return;
         }
-        turn.out.push((from, done(end.seq)));
+        ctx.outbox.push((from, done(end.seq)));
         self.disk.lock().install(entries.to_vec());
-        self.syncs.clear();
-        self.owed.clear();
-        self.machine.installed(end);
-        turn.tally.snapshots += 1;
-        self.act(turn);
+        self.pending_syncs.clear();
+        self.pending_acks.clear();
+        self.machine.on_snapshot_installed(end);
+        ctx.stats.snapshots += 1;
+        self.run_actions(ctx);
     }
 }

@@ -9,224 +9,233 @@ use rand::{Rng, SeedableRng};
 use tricord_model::{NodeId, Seq, ShardId};
 use tricord_routing::ShardConfig;
 
-use crate::faults::{Fault, Faults};
-use crate::ledger::Ledger;
-use crate::metadata::Metadata;
-use crate::mutation::Mutation;
-use crate::network::{METADATA, Message, Network, Weather};
-use crate::node::{Node, Turn};
+use crate::faults::{FaultKind, FaultSchedule};
+use crate::ledger::InvariantChecker;
+use crate::metadata::SimMetadata;
+use crate::mutation::ProtocolMutation;
+use crate::network::{METADATA, NetworkFaults, SimMessage, SimNetwork};
+use crate::node::{SimNode, StepContext};
 
 /// Simulated time per step.
 const STEP_MS: u64 = 10;
 /// Number of steps during which faults are injected.
-const HOSTILE_STEPS: u64 = 1_000;
+const FAULT_STEPS: u64 = 1_000;
 /// Maximum number of steps for the cluster to become healthy afterward.
-const HEALING_STEPS: u64 = 3_000;
+const MAX_RECOVERY_STEPS: u64 = 3_000;
 /// A shard that awaits a restore receives no writes. After this time, the restore is skipped.
-const RESTORE_UNTIL_MS: u64 = 3_000;
+const RESTORE_DEADLINE_MS: u64 = 3_000;
 
 /// The parameters of one simulated cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scenario {
+pub(crate) struct ClusterParams {
     pub(crate) shards: u32,
     pub(crate) min_insync: u32,
 }
 
 /// Event counts, which show whether a run exercised the protocol.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct RunStats {
     pub(crate) steps: u64,
     pub(crate) acknowledged: u64,
     pub(crate) reads: u64,
     pub(crate) epochs: u64,
     pub(crate) snapshots: u64,
-    pub(crate) cuts: u64,
-    pub(crate) dropped: u64,
+    pub(crate) truncations: u64,
+    pub(crate) dropped_shards: u64,
     pub(crate) releases: u64,
     pub(crate) lost_disks: u64,
     pub(crate) restored: u64,
     /// Joiners that were restarted or corrupted just before their promotion.
-    pub(crate) in_doubt: u64,
+    pub(crate) faults_during_promotion: u64,
     /// Replicas that were corrupted.
-    pub(crate) damages: u64,
+    pub(crate) corruptions: u64,
     /// Corrupt replicas that requested removal from the in-sync set.
-    pub(crate) left: u64,
+    pub(crate) leave_requests: u64,
     /// Corrupt joiners that were reset to empty.
-    pub(crate) renewed: u64,
+    pub(crate) resyncs: u64,
     /// Corrupt joiners that requested a new epoch in order to resync.
-    pub(crate) asked: u64,
+    pub(crate) epoch_requests: u64,
     /// Joiners that requested a new epoch because a snapshot would have replaced the data of an earlier
     /// process.
-    pub(crate) refused: u64,
+    pub(crate) rejected_snapshots: u64,
     /// Shards that were not created because the map predates the dropping of a shard.
-    pub(crate) not_made: u64,
-    pub(crate) faults: BTreeMap<Fault, u64>,
+    pub(crate) stale_map_skips: u64,
+    pub(crate) faults: BTreeMap<FaultKind, u64>,
 }
 
-impl Tally {
+impl RunStats {
     pub(crate) fn add(&mut self, other: &Self) {
         self.steps += other.steps;
         self.acknowledged += other.acknowledged;
         self.reads += other.reads;
         self.epochs += other.epochs;
         self.snapshots += other.snapshots;
-        self.cuts += other.cuts;
-        self.dropped += other.dropped;
+        self.truncations += other.truncations;
+        self.dropped_shards += other.dropped_shards;
         self.releases += other.releases;
         self.lost_disks += other.lost_disks;
         self.restored += other.restored;
-        self.damages += other.damages;
-        self.in_doubt += other.in_doubt;
-        self.left += other.left;
-        self.asked += other.asked;
-        self.renewed += other.renewed;
-        self.refused += other.refused;
-        self.not_made += other.not_made;
+        self.corruptions += other.corruptions;
+        self.faults_during_promotion += other.faults_during_promotion;
+        self.leave_requests += other.leave_requests;
+        self.epoch_requests += other.epoch_requests;
+        self.resyncs += other.resyncs;
+        self.rejected_snapshots += other.rejected_snapshots;
+        self.stale_map_skips += other.stale_map_skips;
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
         }
     }
 }
 
-pub(crate) struct World {
+pub(crate) struct SimCluster {
     pub(crate) rng: StdRng,
     pub(crate) now_ms: u64,
-    pub(crate) scenario: Scenario,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    pub(crate) params: ClusterParams,
+    pub(crate) nodes: BTreeMap<NodeId, SimNode>,
     /// The restart time of each process that is down.
     pub(crate) restarts: BTreeMap<NodeId, u64>,
-    writes: bool,
+    writes_enabled: bool,
     /// The handover deadline of each process that is shutting down.
-    pub(crate) stops: BTreeMap<NodeId, u64>,
-    pub(crate) network: Network,
-    pub(crate) metadata: Metadata,
-    pub(crate) faults: Faults,
-    pub(crate) tally: Tally,
-    ledger: Ledger,
-    mutation: Option<Mutation>,
+    pub(crate) shutdown_deadlines: BTreeMap<NodeId, u64>,
+    pub(crate) network: SimNetwork,
+    pub(crate) metadata: SimMetadata,
+    pub(crate) faults: FaultSchedule,
+    pub(crate) stats: RunStats,
+    checker: InvariantChecker,
+    mutation: Option<ProtocolMutation>,
     next_payload: u64,
     /// Shards that receive no writes until they are restored.
-    unfilled: BTreeSet<ShardId>,
+    awaiting_restore: BTreeSet<ShardId>,
 }
 
 /// Runs one seed: a phase with faults, then a phase without faults in which the cluster must become healthy.
 ///
 /// # Errors
 /// The violated invariant, with the time and the state of the cluster.
-pub(crate) fn run(seed: u64, mutation: Option<Mutation>) -> Result<Tally, String> {
-    let mut world = World::new(seed, mutation);
-    world.live().map_err(|what| {
-        let World { scenario, now_ms, .. } = &world;
-        format!("seed {seed} ({scenario:?}) at {now_ms} ms: {what}\n{}", world.describe())
+pub(crate) fn run(seed: u64, mutation: Option<ProtocolMutation>) -> Result<RunStats, String> {
+    let mut cluster = SimCluster::new(seed, mutation);
+    cluster.simulate().map_err(|violation| {
+        let SimCluster { params, now_ms, .. } = &cluster;
+        format!("seed {seed} ({params:?}) at {now_ms} ms: {violation}\n{}", cluster.describe())
     })?;
-    world.tally.epochs = world.metadata.state.shards.iter().map(|config| config.epoch.0).sum();
-    world.tally.acknowledged = world.shards().map(|shard| world.ledger.acknowledged(shard) as u64).sum();
-    Ok(world.tally)
+    cluster.stats.epochs = cluster.metadata.state.shards.iter().map(|config| config.epoch.0).sum();
+    cluster.stats.acknowledged =
+        cluster.shards().map(|shard| cluster.checker.acknowledged(shard) as u64).sum();
+    Ok(cluster.stats)
 }
 
-impl World {
-    fn new(seed: u64, mutation: Option<Mutation>) -> Self {
+impl SimCluster {
+    fn new(seed: u64, mutation: Option<ProtocolMutation>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let (replicas, min_insync) =
             [(3, 2), (3, 2), (3, 2), (3, 1), (2, 2), (3, 3), (2, 1), (5, 3), (1, 1)][rng.random_range(0..9)];
         let nodes = rng.random_range(replicas.max(2)..=5);
-        let scenario = Scenario { shards: rng.random_range(1..=2), min_insync };
-        let (faults, weather) = Faults::new(&mut rng);
-        let unfilled = (0..scenario.shards).map(ShardId).filter(|_| rng.random_bool(0.3)).collect();
-        let known = if mutation == Some(Mutation::ShrinkBelowTheMinimum) { 1 } else { min_insync };
-        let mut world = Self {
+        let params = ClusterParams { shards: rng.random_range(1..=2), min_insync };
+        let (faults, network_faults) = FaultSchedule::new(&mut rng);
+        let awaiting_restore = (0..params.shards).map(ShardId).filter(|_| rng.random_bool(0.3)).collect();
+        let metadata_min_insync =
+            if mutation == Some(ProtocolMutation::ShrinkBelowMinInsync) { 1 } else { min_insync };
+        let mut cluster = Self {
             rng,
             now_ms: 1,
-            scenario,
+            params,
             nodes: BTreeMap::new(),
             restarts: BTreeMap::new(),
-            stops: BTreeMap::new(),
-            network: Network::new(weather),
-            metadata: Metadata::new(scenario.shards, replicas, known),
+            shutdown_deadlines: BTreeMap::new(),
+            network: SimNetwork::new(network_faults),
+            metadata: SimMetadata::new(params.shards, replicas, metadata_min_insync),
             faults,
-            writes: true,
-            tally: Tally::default(),
-            ledger: Ledger::default(),
+            writes_enabled: true,
+            stats: RunStats::default(),
+            checker: InvariantChecker::default(),
             mutation,
             next_payload: 1,
-            unfilled,
+            awaiting_restore,
         };
-        (0..nodes).for_each(|_| world.join());
-        world
+        (0..nodes).for_each(|_| cluster.join());
+        cluster
     }
 
-    fn live(&mut self) -> Result<(), String> {
-        for _ in 0..HOSTILE_STEPS {
-            self.break_things();
+    fn simulate(&mut self) -> Result<(), String> {
+        for _ in 0..FAULT_STEPS {
+            self.inject_random_faults();
             self.step()?;
         }
         self.heal();
-        let before: Vec<usize> = self.shards().map(|shard| self.ledger.acknowledged(shard)).collect();
-        for _ in 0..HEALING_STEPS {
+        let before: Vec<usize> = self.shards().map(|shard| self.checker.acknowledged(shard)).collect();
+        for _ in 0..MAX_RECOVERY_STEPS {
             self.step()?;
-            self.mend_disks();
-            let written = self.shards().zip(&before).all(|(s, before)| self.ledger.acknowledged(s) > *before);
-            if self.tally.steps.is_multiple_of(50) && written && self.ill().is_none() {
-                return self.heals_without_writes();
+            self.repair_disks();
+            let written =
+                self.shards().zip(&before).all(|(shard, before)| self.checker.acknowledged(shard) > *before);
+            if self.stats.steps.is_multiple_of(50) && written && self.health_problem().is_none() {
+                return self.check_recovery_without_writes();
             }
         }
-        Err(format!("it does not heal: {}", self.ill().unwrap_or_else(|| "no write is taken".to_owned())))
+        Err(format!(
+            "the cluster did not recover: {}",
+            self.health_problem().unwrap_or_else(|| "no write was acknowledged".to_owned())
+        ))
     }
 
     /// Checks that the cluster recovers from a quick restart even if no writes reveal the restart to the
     /// other nodes.
-    fn heals_without_writes(&mut self) -> Result<(), String> {
-        self.writes = false;
-        let running: Vec<NodeId> = self.living().collect();
+    fn check_recovery_without_writes(&mut self) -> Result<(), String> {
+        self.writes_enabled = false;
+        let running: Vec<NodeId> = self.nodes_with_disk().collect();
         if let Some(id) = running.choose(&mut self.rng).copied() {
             self.crash(id, 100);
         }
-        for _ in 0..HEALING_STEPS {
+        for _ in 0..MAX_RECOVERY_STEPS {
             self.step()?;
-            if self.tally.steps.is_multiple_of(50) && self.ill().is_none() {
+            if self.stats.steps.is_multiple_of(50) && self.health_problem().is_none() {
                 return Ok(());
             }
         }
-        Err(format!("it does not heal without writes: {}", self.ill().unwrap_or_default()))
+        Err(format!(
+            "the cluster did not recover without writes: {}",
+            self.health_problem().unwrap_or_default()
+        ))
     }
 
     fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (0..self.scenario.shards).map(ShardId)
+        (0..self.params.shards).map(ShardId)
     }
 
     /// Returns the nodes whose disk has not been lost.
-    pub(crate) fn living(&self) -> impl Iterator<Item = NodeId> {
-        self.nodes.values().filter(|node| !node.lost).map(|node| node.id)
+    pub(crate) fn nodes_with_disk(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.values().filter(|node| !node.disk_lost).map(|node| node.id)
     }
 
     /// Adds a node with an empty disk.
     pub(crate) fn join(&mut self) {
         if let Some(id) = self.metadata.register(self.now_ms, None) {
-            self.nodes.insert(id, Node::new(id));
+            self.nodes.insert(id, SimNode::new(id));
             self.restarts.insert(id, self.now_ms);
         }
     }
 
-    pub(crate) fn on_node(&mut self, id: NodeId, work: impl FnOnce(&mut Node)) {
+    pub(crate) fn on_node(&mut self, id: NodeId, work: impl FnOnce(&mut SimNode)) {
         if let Some(node) = self.nodes.get_mut(&id) {
             work(node);
         }
     }
 
-    pub(crate) fn crash(&mut self, id: NodeId, most_ms: u64) {
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.up) else { return };
+    pub(crate) fn crash(&mut self, id: NodeId, max_downtime_ms: u64) {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_up) else { return };
         node.crash(&mut self.rng, self.mutation);
-        self.restarts.insert(id, self.now_ms + self.rng.random_range(10..most_ms));
+        self.restarts.insert(id, self.now_ms + self.rng.random_range(10..max_downtime_ms));
     }
 
     /// Ends all faults.
     fn heal(&mut self) {
-        self.network.mend();
-        self.network.weather = Weather::default();
-        self.metadata.away_until_ms = 0;
-        self.restarts.values_mut().for_each(|at| *at = 0);
+        self.network.heal();
+        self.network.faults = NetworkFaults::default();
+        self.metadata.unavailable_until_ms = 0;
+        self.restarts.values_mut().for_each(|restart_ms| *restart_ms = 0);
         // A failed WAL recovers only when its process restarts.
-        self.stops.values_mut().for_each(|until_ms| *until_ms = 0);
+        self.shutdown_deadlines.values_mut().for_each(|until_ms| *until_ms = 0);
         for node in self.nodes.values_mut() {
             node.paused_until_ms = 0;
             node.sync_ms = node.sync_ms.min(15);
@@ -236,201 +245,221 @@ impl World {
 
     /// Repairs corrupt replicas as an operator would, in shards that have no spare replica and therefore
     /// cannot resync.
-    fn mend_disks(&mut self) {
-        let least = self.scenario.min_insync as usize;
-        for config in self.metadata.state.shards.iter().filter(|config| config.in_sync.len() <= least) {
+    fn repair_disks(&mut self) {
+        let min_insync = self.params.min_insync as usize;
+        for config in self.metadata.state.shards.iter().filter(|config| config.in_sync.len() <= min_insync) {
             let members = config.in_sync.iter().filter_map(|id| self.nodes.get(id));
             let disks = members.filter_map(|node| node.disks.get(&config.shard));
-            disks.for_each(|disk| disk.lock().damaged = false);
+            disks.for_each(|disk| disk.lock().corrupt = false);
         }
     }
 
     fn step(&mut self) -> Result<(), String> {
         self.now_ms += STEP_MS;
-        self.tally.steps += 1;
-        let due: Vec<NodeId> =
-            self.restarts.iter().filter(|(_, at)| **at <= self.now_ms).map(|(id, _)| *id).collect();
+        self.stats.steps += 1;
+        let due: Vec<NodeId> = self
+            .restarts
+            .iter()
+            .filter(|(_, restart_ms)| **restart_ms <= self.now_ms)
+            .map(|(id, _)| *id)
+            .collect();
         for id in due {
             self.restarts.remove(&id);
-            let drift = if self.mutation == Some(Mutation::ClocksDriftTooFar) { 350 } else { 50 };
-            self.turn(id, |node, turn| node.boot(drift, turn))?;
+            let drift = if self.mutation == Some(ProtocolMutation::ExcessiveClockDrift) { 350 } else { 50 };
+            self.run_on_node(id, |node, ctx| node.boot(drift, ctx))?;
         }
-        self.stop_those_that_handed_over();
-        self.metadata_acts();
+        self.finish_shutdowns();
+        self.tick_metadata();
         self.restore()?;
         self.deliver()?;
         let running: Vec<NodeId> =
-            self.nodes.values().filter(|node| node.runs(self.now_ms)).map(|node| node.id).collect();
+            self.nodes.values().filter(|node| node.is_running(self.now_ms)).map(|node| node.id).collect();
         for id in running {
-            self.turn(id, |node, turn| node.tick(turn))?;
+            self.run_on_node(id, |node, ctx| node.tick(ctx))?;
             self.write(id)?;
         }
-        self.check()
+        self.check_invariants()
     }
 
     /// Randomly restores a shard on its primary, before the shard receives any writes.
     fn restore(&mut self) -> Result<(), String> {
-        let Some(shard) = self.unfilled.first().copied() else { return Ok(()) };
-        if self.now_ms > RESTORE_UNTIL_MS {
-            self.unfilled.remove(&shard);
+        let Some(shard) = self.awaiting_restore.first().copied() else { return Ok(()) };
+        if self.now_ms > RESTORE_DEADLINE_MS {
+            self.awaiting_restore.remove(&shard);
             return Ok(());
         }
         let Some(config) = self.metadata.state.shards.get(shard.0 as usize).cloned() else { return Ok(()) };
         let Some(id) = config.primary.filter(|_| self.rng.random_bool(0.05)) else { return Ok(()) };
-        let node = self.nodes.get(&id).filter(|node| node.runs(self.now_ms) && !node.lost && !node.broken);
+        let node = self
+            .nodes
+            .get(&id)
+            .filter(|node| node.is_running(self.now_ms) && !node.disk_lost && !node.wal_failed);
         let machine = node.and_then(|node| node.replicas.get(&shard)).map(|replica| &replica.machine);
-        let knows = machine.is_some_and(|m| m.view().epoch == config.epoch && m.last().seq == Seq(0));
-        if !knows || self.metadata.is_away(self.now_ms) {
+        let is_ready = machine.is_some_and(|machine| {
+            machine.view().epoch == config.epoch && machine.last_position().seq == Seq(0)
+        });
+        if !is_ready || self.metadata.is_unavailable(self.now_ms) {
             return Ok(());
         }
-        let alone = match self.mutation {
-            Some(Mutation::RestoreBesideOthers) => Some(crate::metadata::view_of(&config)),
+        let restored_view = match self.mutation {
+            Some(ProtocolMutation::RestoreWithOthersInSync) => {
+                Some(crate::metadata::to_replica_config(&config))
+            }
             _ => self.metadata.restore(shard),
         };
-        let Some(view) = alone else { return Ok(()) };
+        let Some(view) = restored_view else { return Ok(()) };
         let payloads: Vec<u64> = {
             let count = self.rng.random_range(1..20);
             (self.next_payload..self.next_payload + count).collect()
         };
         self.next_payload += payloads.len() as u64;
-        self.unfilled.remove(&shard);
-        self.tally.restored += 1;
+        self.awaiting_restore.remove(&shard);
+        self.stats.restored += 1;
         let min_insync = self.metadata.state.min_insync as usize;
-        self.turn(id, |node, turn| {
+        self.run_on_node(id, |node, ctx| {
             if let Some(replica) = node.replicas.get_mut(&shard) {
-                replica.configure(view, min_insync, turn);
-                replica.fill(&payloads, turn);
+                replica.configure(view, min_insync, ctx);
+                replica.restore(&payloads, ctx);
             }
         })
     }
 
-    fn stop_those_that_handed_over(&mut self) {
+    fn finish_shutdowns(&mut self) {
         let done = |(id, until_ms): (&NodeId, &u64)| {
             let node = self.nodes.get(id)?;
-            let leads = node.replicas.values().any(|replica| replica.machine.is_resigning());
-            (!leads || self.now_ms >= *until_ms).then_some(*id)
+            let is_resigning = node.replicas.values().any(|replica| replica.machine.is_resigning());
+            (!is_resigning || self.now_ms >= *until_ms).then_some(*id)
         };
-        let stopped: Vec<NodeId> = self.stops.iter().filter_map(done).collect();
+        let stopped: Vec<NodeId> = self.shutdown_deadlines.iter().filter_map(done).collect();
         for id in stopped {
-            self.stops.remove(&id);
-            self.metadata.doubt(id);
+            self.shutdown_deadlines.remove(&id);
+            self.metadata.expire_lease(id);
             self.crash(id, 500);
         }
     }
 
-    fn metadata_acts(&mut self) {
-        if self.metadata.is_away(self.now_ms) {
+    fn tick_metadata(&mut self) {
+        if self.metadata.is_unavailable(self.now_ms) {
             return;
         }
-        if let Some(map) = self.metadata.act(self.now_ms, &mut self.rng, self.mutation) {
-            for to in self.nodes.values().filter(|node| node.up).map(|node| node.id) {
-                let map = Message::Map(map.clone());
+        if let Some(map) = self.metadata.tick(self.now_ms, &mut self.rng, self.mutation) {
+            for to in self.nodes.values().filter(|node| node.is_up).map(|node| node.id) {
+                let map = SimMessage::Map(map.clone());
                 self.network.send(self.now_ms, &mut self.rng, METADATA, to, map);
             }
         }
     }
 
     fn deliver(&mut self) -> Result<(), String> {
-        while let Some((from, to, message)) = self.network.arrived(self.now_ms) {
+        while let Some((from, to, message)) = self.network.pop_due(self.now_ms) {
             if to != METADATA {
-                self.turn(to, |node, turn| node.receive(from, message, turn))?;
-            } else if !self.metadata.is_away(self.now_ms)
-                && let Some(answer) = self.metadata.receive(self.now_ms, from, message)
+                self.run_on_node(to, |node, ctx| node.receive(from, message, ctx))?;
+            } else if !self.metadata.is_unavailable(self.now_ms)
+                && let Some(response) = self.metadata.receive(self.now_ms, from, message)
             {
-                self.network.send(self.now_ms, &mut self.rng, METADATA, from, answer);
+                self.network.send(self.now_ms, &mut self.rng, METADATA, from, response);
             }
         }
         Ok(())
     }
 
     fn write(&mut self, id: NodeId) -> Result<(), String> {
-        if !self.writes || !self.rng.random_bool(0.25) {
+        if !self.writes_enabled || !self.rng.random_bool(0.25) {
             return Ok(());
         }
-        let shard = ShardId(self.rng.random_range(0..self.scenario.shards));
-        if self.unfilled.contains(&shard) {
+        let shard = ShardId(self.rng.random_range(0..self.params.shards));
+        if self.awaiting_restore.contains(&shard) {
             return Ok(());
         }
         let payload = self.next_payload;
         self.next_payload += 1;
-        self.turn(id, |node, turn| {
+        self.run_on_node(id, |node, ctx| {
             if let Some(replica) = node.replicas.get_mut(&shard) {
-                replica.write(payload, turn);
+                replica.write(payload, ctx);
             }
         })
     }
 
     /// Runs `work` on a node, then sends its messages and checks its events.
-    fn turn(&mut self, id: NodeId, work: impl FnOnce(&mut Node, &mut Turn)) -> Result<(), String> {
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| !node.lost) else { return Ok(()) };
-        let mut turn = Turn {
+    fn run_on_node(
+        &mut self,
+        id: NodeId,
+        work: impl FnOnce(&mut SimNode, &mut StepContext),
+    ) -> Result<(), String> {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| !node.disk_lost) else { return Ok(()) };
+        let mut ctx = StepContext {
             now_ms: self.now_ms,
             local_ms: node.clock.at(self.now_ms),
             sync_ms: node.sync_ms,
-            broken: node.broken,
+            wal_failed: node.wal_failed,
             mutation: self.mutation,
             rng: &mut self.rng,
-            tally: &mut self.tally,
-            out: Vec::new(),
-            news: Vec::new(),
-            gone: None,
+            stats: &mut self.stats,
+            outbox: Vec::new(),
+            events: Vec::new(),
+            lost_shard: None,
         };
-        work(node, &mut turn);
-        let Turn { out, news, gone, .. } = turn;
-        if let Some(shard) = gone {
-            node.lose(shard, &mut self.rng, self.mutation);
+        work(node, &mut ctx);
+        let StepContext { outbox, events, lost_shard, .. } = ctx;
+        if let Some(shard) = lost_shard {
+            node.crash_losing_shard(shard, &mut self.rng, self.mutation);
             self.restarts.insert(id, self.now_ms + self.rng.random_range(10..500));
         }
-        for (to, message) in out {
+        for (to, message) in outbox {
             self.network.send(self.now_ms, &mut self.rng, id, to, message);
         }
-        for one in news {
-            self.note(id, one)?;
+        for event in events {
+            self.record_event(id, event)?;
         }
         Ok(())
     }
 
-    fn note(&mut self, id: NodeId, news: crate::ledger::News) -> Result<(), String> {
-        use crate::ledger::News;
-        let (News::Committed(shard, _) | News::Acknowledged(shard, ..)) = news;
+    fn record_event(&mut self, id: NodeId, event: crate::ledger::ReplicaEvent) -> Result<(), String> {
+        use crate::ledger::ReplicaEvent;
+        let (ReplicaEvent::Committed(shard, _) | ReplicaEvent::Acknowledged(shard, ..)) = event;
         let disk = self.nodes.get(&id).and_then(|node| node.disks.get(&shard)).cloned();
         let Some(disk) = disk else { return Ok(()) };
-        self.ledger.take(id, &mut disk.lock(), news)?;
-        if let News::Acknowledged(_, epoch, seq) = news {
-            let holds = |node: &&Node| {
+        self.checker.record(id, &mut disk.lock(), event)?;
+        if let ReplicaEvent::Acknowledged(_, epoch, seq) = event {
+            let has_entry = |node: &&SimNode| {
                 let disk = node.disks.get(&shard);
                 disk.is_some_and(|disk| disk.lock().durable() >= seq)
             };
-            let copies = self.nodes.values().filter(holds).count();
-            if copies < self.scenario.min_insync as usize {
-                return Err(format!("{id} acknowledges entry {seq} in epoch {epoch} with {copies} copies"));
+            let replicas = self.nodes.values().filter(has_entry).count();
+            if replicas < self.params.min_insync as usize {
+                return Err(format!(
+                    "{id} acknowledged entry {seq} in epoch {epoch} with only {replicas} replicas"
+                ));
             }
         }
         Ok(())
     }
 
     /// Checks the invariants that must hold after every step.
-    fn check(&mut self) -> Result<(), String> {
+    fn check_invariants(&mut self) -> Result<(), String> {
         for config in &self.metadata.state.shards {
             for id in &config.in_sync {
                 // Skip lost disks. Fault injection leaves enough other replicas with the data.
-                let Some(node) = self.nodes.get(id).filter(|node| !node.lost) else { continue };
-                let checked = match node.disks.get(&config.shard) {
-                    Some(disk) => self.ledger.holds_all(config.shard, &mut disk.lock()),
-                    None if self.ledger.acknowledged(config.shard) > 0 => Err("has no copy".to_owned()),
+                let Some(node) = self.nodes.get(id).filter(|node| !node.disk_lost) else { continue };
+                let result = match node.disks.get(&config.shard) {
+                    Some(disk) => self.checker.check_has_acknowledged(config.shard, &mut disk.lock()),
+                    None if self.checker.acknowledged(config.shard) > 0 => Err("has no replica".to_owned()),
                     None => Ok(()),
                 };
-                checked.map_err(|what| format!("{id}, in sync in epoch {}, {what}", config.epoch))?;
+                result
+                    .map_err(|violation| format!("{id}, in sync in epoch {}, {violation}", config.epoch))?;
             }
-            self.check_knowledge(config)?;
+            self.check_in_sync_set(config)?;
         }
-        for node in self.nodes.values().filter(|node| node.runs(self.now_ms)) {
+        for node in self.nodes.values().filter(|node| node.is_running(self.now_ms)) {
             let local_ms = node.clock.at(self.now_ms);
             for replica in node.replicas.values().filter(|replica| replica.machine.may_read(local_ms)) {
-                self.tally.reads += 1;
-                let checked = self.ledger.holds_all(replica.shard, &mut replica.disk.lock());
+                self.stats.reads += 1;
+                let result = self.checker.check_has_acknowledged(replica.shard, &mut replica.disk.lock());
                 let epoch = replica.machine.view().epoch;
-                checked.map_err(|what| format!("{} answers in epoch {epoch} but {what}", node.id))?;
+                result.map_err(|violation| {
+                    format!("{} serves reads in epoch {epoch} but {violation}", node.id)
+                })?;
             }
         }
         Ok(())
@@ -438,41 +467,44 @@ impl World {
 
     /// Checks that the state machine of every in-sync replica knows of all acknowledged entries, and that at
     /// least one of these replicas is intact.
-    fn check_knowledge(&self, config: &ShardConfig) -> Result<(), String> {
-        let acknowledged = Seq(self.ledger.acknowledged(config.shard) as u64);
+    fn check_in_sync_set(&self, config: &ShardConfig) -> Result<(), String> {
+        let acknowledged = Seq(self.checker.acknowledged(config.shard) as u64);
         let members = || config.in_sync.iter().filter_map(|id| self.nodes.get(id));
-        for node in members().filter(|node| !node.lost) {
-            let known = node.replicas.get(&config.shard).map(|replica| replica.machine.durable_seq());
-            if let Some(known) = known.filter(|known| *known < acknowledged) {
-                let of = (node.id, config.epoch, config.shard);
-                return Err(format!("{of:?}, in sync, has thrown away entry {acknowledged}: it has {known}"));
+        for node in members().filter(|node| !node.disk_lost) {
+            let durable = node.replicas.get(&config.shard).map(|replica| replica.machine.durable_seq());
+            if let Some(durable) = durable.filter(|durable| *durable < acknowledged) {
+                let context = (node.id, config.epoch, config.shard);
+                return Err(format!(
+                    "{context:?} is in sync but discarded entry {acknowledged}: its last durable entry \
+                     is {durable}"
+                ));
             }
         }
-        let is_well = |node: &Node| !node.lost && !node.is_damaged(config.shard);
-        if acknowledged > Seq(0) && !members().any(is_well) {
-            return Err(format!("every replica in sync is damaged or lost: {config:?}"));
+        let is_intact = |node: &SimNode| !node.disk_lost && !node.is_corrupt(config.shard);
+        if acknowledged > Seq(0) && !members().any(is_intact) {
+            return Err(format!("every in-sync replica is corrupt or lost: {config:?}"));
         }
         Ok(())
     }
 
     /// Returns the reason why the cluster is unhealthy, or `None` if it is healthy.
-    fn ill(&self) -> Option<String> {
+    fn health_problem(&self) -> Option<String> {
         let state = &self.metadata.state;
         let usable = state.data_nodes().filter(|node| node.alive && !node.draining).count();
-        let copies = usable.min(state.replicas as usize);
+        let replicas = usable.min(state.replicas as usize);
         for config in &state.shards {
-            if config.in_sync.len() != copies || !config.joining.is_empty() {
-                return Some(format!("{config:?} should have {copies} copies"));
+            if config.in_sync.len() != replicas || !config.joining.is_empty() {
+                return Some(format!("{config:?} should have {replicas} replicas"));
             }
             for id in &config.in_sync {
                 let node = self.nodes.get(id)?;
                 let replica = node.replicas.get(&config.shard);
                 let local_ms = node.clock.at(self.now_ms);
-                if node.is_damaged(config.shard) {
-                    return Some(format!("{id} is damaged in {config:?}"));
+                if node.is_corrupt(config.shard) {
+                    return Some(format!("{id} is corrupt in {config:?}"));
                 }
                 if !replica.is_some_and(|replica| replica.machine.may_read(local_ms)) {
-                    return Some(format!("{id} does not answer for {config:?}"));
+                    return Some(format!("{id} does not serve reads for {config:?}"));
                 }
             }
         }
@@ -484,7 +516,7 @@ impl World {
             self.metadata.state.shards.iter().map(|config| format!("metadata: {config:?}")).collect();
         for node in self.nodes.values() {
             let local_ms = node.clock.at(self.now_ms);
-            let state = (node.up, node.lost, node.paused_until_ms);
+            let state = (node.is_up, node.disk_lost, node.paused_until_ms);
             lines.push(format!("{} at {local_ms} (up, lost, paused until) {state:?}", node.id));
             for replica in node.replicas.values() {
                 let disk = replica.disk.lock();

@@ -12,14 +12,14 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::logql::LogQueryExecutor;
 use crate::plan::logql::{self as plan, LogRange};
-use crate::rules::context;
+use crate::rules::create_context;
 use crate::traceql::TraceQueryExecutor;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Summary of a trace that matches an evidence query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FoundTrace {
+pub struct EvidenceTrace {
     /// The trace id in hexadecimal.
     pub id: String,
     /// Time from the earliest span start to the latest span end.
@@ -28,16 +28,16 @@ pub struct FoundTrace {
     pub attributes: BTreeMap<String, String>,
 }
 
-impl From<TraceSummary> for FoundTrace {
-    fn from(found: TraceSummary) -> Self {
-        let span = found.sets.first().and_then(|set| set.spans.first());
+impl From<TraceSummary> for EvidenceTrace {
+    fn from(summary: TraceSummary) -> Self {
+        let span = summary.sets.first().and_then(|set| set.spans.first());
         let pairs = span.map(|span| span.attributes.as_slice()).unwrap_or_default().iter();
         let pair = |pair: &Vec<u8>| {
             Some((protobuf::text(pair, 1).to_owned(), protobuf::value_text(pair)?.into_owned()))
         };
         Self {
-            id: TraceId(found.trace_id).to_string(),
-            duration_ms: found.duration_ns / NANOS_PER_MS.unsigned_abs(),
+            id: TraceId(summary.trace_id).to_string(),
+            duration_ms: summary.duration_ns / NANOS_PER_MS.unsigned_abs(),
             attributes: pairs.filter_map(pair).collect(),
         }
     }
@@ -47,46 +47,46 @@ impl From<TraceSummary> for FoundTrace {
 ///
 /// # Errors
 /// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
-pub async fn newest_traces(
+pub async fn find_newest_traces(
     engine: &Engine,
     tenants: &[Tenant],
     query: &str,
     time_ms: Range<i64>,
     limit: u32,
-) -> Result<Vec<FoundTrace>, Error> {
-    let nanos = |ms: i64| ms.max(0).unsigned_abs().saturating_mul(NANOS_PER_MS.unsigned_abs());
+) -> Result<Vec<EvidenceTrace>, Error> {
+    let to_nanos = |ms: i64| ms.max(0).unsigned_abs().saturating_mul(NANOS_PER_MS.unsigned_abs());
     let query = TraceqlSearch {
         query: query.to_owned(),
-        start_ns: nanos(time_ms.start),
-        end_ns: nanos(time_ms.end),
+        start_ns: to_nanos(time_ms.start),
+        end_ns: to_nanos(time_ms.end),
         limit,
         spans_per_set: 1,
     };
-    let queries = TraceQueryExecutor::start(engine, context(engine, tenants)?).await?;
-    let found = queries.traceql(query).await?;
-    Ok(found.items.into_iter().map(FoundTrace::from).collect())
+    let executor = TraceQueryExecutor::start(engine, create_context(engine, tenants)?).await?;
+    let result = executor.search_traceql(query).await?;
+    Ok(result.items.into_iter().map(EvidenceTrace::from).collect())
 }
 
 /// Returns the newest `limit` lines that match a LogQL query within `time_ms`.
 ///
 /// # Errors
 /// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
-pub async fn newest_lines(
+pub async fn find_newest_lines(
     engine: &Engine,
     tenants: &[Tenant],
     query: &str,
     time_ms: Range<i64>,
     limit: u32,
 ) -> Result<Vec<String>, Error> {
-    let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
-    let range = LogRange { start_ns: nanos(time_ms.start), end_ns: nanos(time_ms.end) };
-    let context = context(engine, tenants)?;
+    let to_nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
+    let range = LogRange { start_ns: to_nanos(time_ms.start), end_ns: to_nanos(time_ms.end) };
+    let context = create_context(engine, tenants)?;
     let Expr::Log(log) = tricord_logql::parse(query)? else {
-        return Err(Error::BadData("the query answers numbers, not lines".to_owned()));
+        return Err(Error::BadData("expected a log query, but got a metric query".to_owned()));
     };
-    let logs = LogQueryExecutor::start(engine, context).await?;
-    let found = logs.lines(plan::lines(&log, range, limit, false)).await?;
-    Ok(found.lines.into_iter().map(|line| line.text).collect())
+    let executor = LogQueryExecutor::start(engine, context).await?;
+    let result = executor.query_lines(plan::build_lines_query(&log, range, limit, false)).await?;
+    Ok(result.lines.into_iter().map(|line| line.text).collect())
 }
 
 #[cfg(test)]
@@ -98,21 +98,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selected_attributes_stand_by_their_names() {
+    fn selected_attributes_are_keyed_by_name() {
         let value = Some(AnyValue { value: Some(Value::StringValue("1.2".to_owned())) });
         let pair = KeyValue { key: "service.version".to_owned(), value, ..KeyValue::default() };
         let span = MatchedSpan { attributes: vec![pair.encode_to_vec()], ..MatchedSpan::default() };
-        let found = TraceSummary {
+        let summary = TraceSummary {
             trace_id: [0x1f; 16],
             duration_ns: 2_500_000,
             sets: vec![SpanSet { spans: vec![span], ..SpanSet::default() }],
             ..TraceSummary::default()
         };
-        let expected = FoundTrace {
+        let expected = EvidenceTrace {
             id: "1f".repeat(16),
             duration_ms: 2,
             attributes: BTreeMap::from([("service.version".to_owned(), "1.2".to_owned())]),
         };
-        assert_eq!(FoundTrace::from(found), expected);
+        assert_eq!(EvidenceTrace::from(summary), expected);
     }
 }

@@ -6,14 +6,14 @@ use tricord_fragment::QueryLimits;
 
 use crate::error::Error;
 use crate::limits::TenantQueryLimits;
-use crate::scatter::{MissingShard, missing_text};
-use crate::tenants::Tenants;
+use crate::scatter::{MissingShard, describe_missing};
+use crate::tenants::TenantSet;
 
 /// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the
 /// limits once, so a change to a tenant's overrides does not affect running queries.
 #[derive(Clone, Debug)]
 pub struct QueryContext {
-    pub(crate) tenants: Tenants,
+    pub(crate) tenants: TenantSet,
     pub(crate) now_ms: i64,
     pub(crate) deadline: Instant,
     pub(crate) limits: QueryLimits,
@@ -22,7 +22,7 @@ pub struct QueryContext {
 }
 
 impl QueryContext {
-    pub(crate) fn new(tenants: Tenants, now_ms: i64, limits: TenantQueryLimits) -> Self {
+    pub(crate) fn new(tenants: TenantSet, now_ms: i64, limits: TenantQueryLimits) -> Self {
         let TenantQueryLimits { limits, timeout, max_concurrent } = limits;
         let deadline = Instant::now() + timeout;
         Self { tenants, now_ms, deadline, limits, max_concurrent, allows_partial: false }
@@ -53,7 +53,7 @@ impl QueryContext {
     pub(crate) fn check_missing(&self, missing: Vec<MissingShard>) -> Result<Vec<MissingShard>, Error> {
         match missing.is_empty() || self.allows_partial {
             true => Ok(missing),
-            false => Err(Error::Unavailable(missing_text(&missing))),
+            false => Err(Error::Unavailable(describe_missing(&missing))),
         }
     }
 }

@@ -10,47 +10,50 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tricord_metadata_client::{PrimaryMessage, PrimaryRequest, ShardPart};
 use tricord_model::codec::Writer;
-use tricord_model::{Deletion, ShardId, Tenant};
+use tricord_model::{DeletionSpec, ShardId, Tenant};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::scatter::shard_numbers;
+use crate::scatter::format_shards;
 
 /// Upper limit on the timeout of a delete.
-const MAX_DELETE_TIME: Duration = Duration::from_secs(30);
+const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Applies `deletion` on all shards.
 ///
 /// # Errors
 /// Names the shards that did not acknowledge the delete, and the reasons. The other shards have applied it.
-pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &Deletion) -> Result<(), Error> {
+pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
     let cluster = engine.scatter().cluster();
-    let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIME);
+    let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIMEOUT);
     let mut bytes = Vec::new();
     deletion.encode(&mut Writer::new(&mut bytes));
-    if bytes.len() > Deletion::MAX_BYTES {
-        let text = format!("the selectors take more than {} bytes: send fewer at once", Deletion::MAX_BYTES);
-        return Err(Error::BadData(text));
+    if bytes.len() > DeletionSpec::MAX_BYTES {
+        let message = format!(
+            "the selectors exceed the limit of {} bytes; send fewer selectors per request",
+            DeletionSpec::MAX_BYTES
+        );
+        return Err(Error::BadData(message));
     }
     let map = cluster.map_with_shards(deadline).await?;
     let parts = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
-    let delete = Delete { tenant, deletion: bytes.into() };
-    let answers = cluster.call_primaries(&delete, parts, deadline).await;
+    let delete = DeleteCommand { tenant, deletion: bytes.into() };
+    let responses = cluster.call_primaries(&delete, parts, deadline).await;
     let failed: BTreeMap<ShardId, WireError> =
-        answers.into_iter().filter_map(|(shard, answer)| Some((shard, answer.err()?))).collect();
-    if failed.is_empty() { Ok(()) } else { Err(refused(&failed)) }
+        responses.into_iter().filter_map(|(shard, response)| Some((shard, response.err()?))).collect();
+    if failed.is_empty() { Ok(()) } else { Err(combine_shard_errors(&failed)) }
 }
 
 /// The delete request to the primaries. Unlike a write, it waits for an overloaded node, because it is small
 /// and clients do not retry it automatically.
-struct Delete<'a> {
+struct DeleteCommand<'a> {
     tenant: &'a Tenant,
     deletion: Bytes,
 }
 
-impl PrimaryRequest for Delete<'_> {
+impl PrimaryRequest for DeleteCommand<'_> {
     async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, WireError> {
         let shard = |part: &ShardPart| pb::ShardEpoch { shard: part.shard.0, epoch: part.epoch.0 };
         let request = pb::DeleteRequest {
@@ -60,32 +63,33 @@ impl PrimaryRequest for Delete<'_> {
             deletion: self.deletion.clone(),
             timeout_ms: message.timeout_ms(),
         };
-        let answer = message.answer(message.service.delete(request)).await;
-        answer.map_err(|error| WireError { message: format!("data node {}: {error}", message.node), ..error })
+        let response = message.with_deadline(message.service.delete(request)).await;
+        response
+            .map_err(|error| WireError { message: format!("data node {}: {error}", message.node), ..error })
     }
 }
 
 /// Returns an error that lists the failed shards, grouped by reason.
-fn refused(failed: &BTreeMap<ShardId, WireError>) -> Error {
+fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Error {
     let mut reasons: BTreeMap<&str, Vec<ShardId>> = BTreeMap::new();
     for (shard, error) in failed {
         // Data nodes prefix errors with the shard. Remove the prefix so that equal reasons form one group.
-        let why = error.message.strip_prefix(&format!("shard {shard}: ")).unwrap_or(&error.message);
-        reasons.entry(why).or_default().push(*shard);
+        let reason = error.message.strip_prefix(&format!("shard {shard}: ")).unwrap_or(&error.message);
+        reasons.entry(reason).or_default().push(*shard);
     }
-    let word = |shards: &[ShardId]| if shards.len() == 1 { "shard" } else { "shards" };
+    let noun = |shards: &[ShardId]| if shards.len() == 1 { "shard" } else { "shards" };
     let reasons = reasons
         .iter()
-        .map(|(why, shards)| format!("{} {}: {why}", word(shards), shard_numbers(shards)))
+        .map(|(reason, shards)| format!("{} {}: {reason}", noun(shards), format_shards(shards)))
         .collect::<Vec<_>>();
-    let text = format!(
-        "not every shard has taken it; send it again, which changes nothing on the others: {}",
+    let message = format!(
+        "the request failed on some shards; retry it, which has no effect on the other shards: {}",
         reasons.join("; ")
     );
     match failed.values().find(|error| !error.retryable()).map(|error| error.kind) {
-        Some(WireKind::Limit) => Error::Execution(text),
-        Some(WireKind::Invalid) => Error::BadData(text),
-        Some(WireKind::Internal | WireKind::Corrupt) => Error::Internal(text),
-        _ => Error::Unavailable(text),
+        Some(WireKind::Limit) => Error::Execution(message),
+        Some(WireKind::Invalid) => Error::BadData(message),
+        Some(WireKind::Internal | WireKind::Corrupt) => Error::Internal(message),
+        _ => Error::Unavailable(message),
     }
 }

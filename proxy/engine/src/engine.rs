@@ -1,48 +1,52 @@
 //! The state that all queries share.
 
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_runtime::MemoryBudget;
 
 use crate::admission::AdmissionLimit;
 use crate::context::QueryContext;
 use crate::error::Error;
 use crate::limits::TenantQueryLimits;
-use crate::metrics::Metrics;
+use crate::metrics::EngineMetrics;
 use crate::resources::QueryResources;
-use crate::scatter::{Scatter, ScatterConfig};
-use crate::settings::Settings;
-use crate::tenants::Tenants;
+use crate::scatter::{ScatterConfig, ScatterExecutor};
+use crate::settings::EngineSettings;
+use crate::tenants::TenantSet;
 
 /// Queries and their results may use the process's memory limit divided by this value. Stored data uses half
 /// of the limit, and writes use the rest.
-const MEMORY_DIVISOR: u64 = 4;
+const QUERY_MEMORY_DIVISOR: u64 = 4;
 
 /// The admission queue, memory budget and data node connections that all queries of a process share.
 pub struct Engine {
-    scatter: Scatter,
-    settings: Settings,
+    scatter: ScatterExecutor,
+    settings: EngineSettings,
     admission: AdmissionLimit,
     memory: MemoryBudget,
-    metrics: Metrics,
+    metrics: EngineMetrics,
 }
 
 impl Engine {
     /// Creates an engine that uses a share of `process_memory` and registers its metrics in `registry`.
     #[must_use]
     pub fn new(
-        settings: Settings,
-        cluster: Cluster,
+        settings: EngineSettings,
+        cluster: ClusterHandle,
         registry: &tricord_runtime::Metrics,
         process_memory: &MemoryBudget,
     ) -> Self {
-        let metrics = Metrics::new(registry);
-        let memory = process_memory.part(process_memory.limit() / MEMORY_DIVISOR, "tricord_proxy", registry);
+        let metrics = EngineMetrics::new(registry);
+        let memory = process_memory.child_budget(
+            process_memory.limit() / QUERY_MEMORY_DIVISOR,
+            "tricord_proxy",
+            registry,
+        );
         let scatter_config = ScatterConfig {
             max_in_flight: settings.max_fragments_in_flight.max(1),
-            retry_for: settings.missing_shard_wait,
+            retry_timeout: settings.missing_shard_wait,
             hedge_after: settings.hedge_after,
         };
-        let scatter = Scatter::new(cluster, scatter_config, metrics.clone(), memory.clone());
+        let scatter = ScatterExecutor::new(cluster, scatter_config, metrics.clone(), memory.clone());
         let admission = AdmissionLimit::new(
             settings.max_concurrent_queries,
             settings.max_queued_queries,
@@ -54,31 +58,31 @@ impl Engine {
     /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which
     /// data has expired.
     #[must_use]
-    pub fn context(&self, tenants: Tenants, now_ms: i64) -> QueryContext {
+    pub fn context(&self, tenants: TenantSet, now_ms: i64) -> QueryContext {
         let limits = self.limits(&tenants);
         QueryContext::new(tenants, now_ms, limits)
     }
 
-    pub(crate) fn limits(&self, tenants: &Tenants) -> TenantQueryLimits {
+    pub(crate) fn limits(&self, tenants: &TenantSet) -> TenantQueryLimits {
         TenantQueryLimits::new(&self.settings, &self.scatter.cluster().map(), tenants)
     }
 
     /// Waits for a query's permit. Fails if the queue is full or the deadline passes.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryResources, Error> {
         let tenants = context.tenants.to_string();
-        let permit = self.admission.enter(&tenants, context.max_concurrent, context.deadline).await?;
+        let permit = self.admission.acquire(&tenants, context.max_concurrent, context.deadline).await?;
         Ok(QueryResources::new(permit))
     }
 
     /// Returns the component that sends fragments to data nodes.
     #[must_use]
-    pub fn scatter(&self) -> &Scatter {
+    pub fn scatter(&self) -> &ScatterExecutor {
         &self.scatter
     }
 
     /// Returns the settings.
     #[must_use]
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &EngineSettings {
         &self.settings
     }
 
@@ -90,7 +94,7 @@ impl Engine {
 
     /// Returns the engine's own metrics.
     #[must_use]
-    pub fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &EngineMetrics {
         &self.metrics
     }
 }

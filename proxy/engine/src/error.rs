@@ -10,7 +10,8 @@ use tricord_wire::ErrorKind as WireKind;
 pub(crate) const TOO_MANY_SAMPLES: &str =
     "query processing would load too many samples into memory in query execution";
 /// The advice that follows [`TOO_MANY_SAMPLES`].
-pub(crate) const TOO_MANY_SAMPLES_HINT: &str = "ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)";
+pub(crate) const TOO_MANY_SAMPLES_HINT: &str = "select fewer series, a shorter range or a longer step, or raise the proxy's max_samples \
+     (per-tenant limit: max-query-samples)";
 
 /// The error of a failed query or request.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -107,22 +108,22 @@ impl Error {
 
     /// Creates the error for an invalid parameter, worded as in Prometheus.
     #[must_use]
-    pub fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
-        Self::BadData(format!("invalid parameter \"{name}\": {why}"))
+    pub fn invalid_parameter(name: &str, reason: impl std::fmt::Display) -> Self {
+        Self::BadData(format!("invalid parameter \"{name}\": {reason}"))
     }
 }
 
 impl From<EvalError> for Error {
     fn from(error: EvalError) -> Self {
-        let text = match error {
+        let message = match error {
             EvalError::TooManySamples(_) => format!("{error}: {TOO_MANY_SAMPLES_HINT}"),
             _ => error.to_string(),
         };
         match error.kind() {
-            EvalKind::BadData => Self::BadData(text),
-            EvalKind::Execution => Self::Execution(text),
-            EvalKind::Canceled => Self::Canceled(text),
-            EvalKind::Internal => Self::Internal(text),
+            EvalKind::BadData => Self::BadData(message),
+            EvalKind::Execution => Self::Execution(message),
+            EvalKind::Canceled => Self::Canceled(message),
+            EvalKind::Internal => Self::Internal(message),
         }
     }
 }
@@ -136,28 +137,28 @@ impl From<tricord_logql::ParseError> for Error {
 impl From<LogqlEvalError> for Error {
     fn from(error: LogqlEvalError) -> Self {
         match error {
-            LogqlEvalError::Data(text) => Self::BadData(text),
-            LogqlEvalError::Matching(text) => Self::LogqlMatching(text),
+            LogqlEvalError::Data(message) => Self::BadData(message),
+            LogqlEvalError::Matching(message) => Self::LogqlMatching(message),
         }
     }
 }
 
 impl From<tricord_wire::Error> for Error {
     fn from(error: tricord_wire::Error) -> Self {
-        let text = error.message;
+        let message = error.message;
         match error.kind {
-            WireKind::Invalid | WireKind::Conflict => Self::BadData(text),
-            WireKind::NotFound => Self::NotFound(text),
-            WireKind::StaleEpoch | WireKind::NotServing | WireKind::Unavailable => Self::Unavailable(text),
+            WireKind::Invalid | WireKind::Conflict => Self::BadData(message),
+            WireKind::NotFound => Self::NotFound(message),
+            WireKind::StaleEpoch | WireKind::NotServing | WireKind::Unavailable => Self::Unavailable(message),
             WireKind::Overloaded => Self::Overloaded {
-                message: text,
+                message: message,
                 retry_after: error.retry_after.unwrap_or(Duration::from_secs(1)),
             },
-            WireKind::Limit => Self::Execution(text),
-            WireKind::Timeout => Self::Timeout(text),
-            WireKind::Cancelled => Self::Canceled(text),
+            WireKind::Limit => Self::Execution(message),
+            WireKind::Timeout => Self::Timeout(message),
+            WireKind::Cancelled => Self::Canceled(message),
             // Only writes can fail with an unknown series, which the ingester handles by sending the labels.
-            WireKind::Corrupt | WireKind::Internal | WireKind::UnknownSeries => Self::Internal(text),
+            WireKind::Corrupt | WireKind::Internal | WireKind::UnknownSeries => Self::Internal(message),
         }
     }
 }
@@ -175,7 +176,7 @@ pub(crate) fn too_many_samples(limit: u64) -> Error {
 
 /// Returns the error for a query that has exceeded its deadline.
 pub(crate) fn timed_out() -> Error {
-    let text = "query timed out in query execution: ask for less, or raise the request's timeout and the proxy's \
-                query_timeout (a tenant's own limit: max-query-time)";
-    Error::Timeout(text.to_owned())
+    let message = "query timed out in query execution: select less data, or raise the request's timeout and the \
+         proxy's query_timeout (per-tenant limit: max-query-time)";
+    Error::Timeout(message.to_owned())
 }

@@ -9,29 +9,30 @@ use crate::scatter::CallReport;
 /// Collects the calls to data nodes that a query has made so far.
 #[derive(Debug, Default)]
 pub(crate) struct ExecutionRecorder {
-    parts: Vec<Vec<CallReport>>,
+    subplans: Vec<Vec<CallReport>>,
     last_response: Option<Instant>,
 }
 
 impl ExecutionRecorder {
     /// Records the calls for the subplan with index `subplan`.
-    pub(crate) fn add(&mut self, part: usize, mut calls: Vec<CallReport>) {
-        if self.parts.len() <= part {
-            self.parts.resize_with(part + 1, Vec::new);
+    pub(crate) fn add(&mut self, subplan: usize, mut calls: Vec<CallReport>) {
+        if self.subplans.len() <= subplan {
+            self.subplans.resize_with(subplan + 1, Vec::new);
         }
-        self.parts[part].append(&mut calls);
+        self.subplans[subplan].append(&mut calls);
         self.last_response = Some(Instant::now());
     }
 
     /// Returns the statistics of a query that began at `started` and ends now, and resets the recorder.
     pub(crate) fn take(&mut self, started: Instant) -> ExecutionStats {
-        let Self { parts, last_response } = std::mem::take(self);
+        let Self { subplans, last_response } = std::mem::take(self);
         let mut stats = FragmentStats::default();
-        parts.iter().flatten().for_each(|call| stats.add(&call.stats));
+        subplans.iter().flatten().for_each(|call| stats.add(&call.stats));
         ExecutionStats {
-            parts,
+            subplans,
             stats,
-            scattered_micros: last_response.map_or(0, |at| (at - started).as_micros() as u64),
+            scatter_micros: last_response
+                .map_or(0, |response_time| (response_time - started).as_micros() as u64),
             micros: started.elapsed().as_micros() as u64,
         }
     }
@@ -41,11 +42,11 @@ impl ExecutionRecorder {
 #[derive(Debug)]
 pub struct ExecutionStats {
     /// The calls to data nodes, by subplan.
-    pub parts: Vec<Vec<CallReport>>,
+    pub subplans: Vec<Vec<CallReport>>,
     /// The statistics summed over all calls.
     pub stats: FragmentStats,
     /// Time until the last data node responded.
-    pub scattered_micros: u64,
+    pub scatter_micros: u64,
     /// Total time.
     pub micros: u64,
 }

@@ -6,8 +6,8 @@ use tricord_fragment::QueryLimits;
 use tricord_model::{LimitOverrides, Tenant};
 use tricord_routing::ShardMap;
 
-use crate::settings::Settings;
-use crate::tenants::Tenants;
+use crate::settings::EngineSettings;
+use crate::tenants::TenantSet;
 
 /// The query limits that apply to a tenant or a set of tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,35 +23,37 @@ pub(crate) struct TenantQueryLimits {
 impl TenantQueryLimits {
     /// Returns the limits of a query over `tenants`. With several tenants, the lowest value of each limit
     /// applies.
-    pub(crate) fn new(settings: &Settings, map: &ShardMap, tenants: &Tenants) -> Self {
+    pub(crate) fn new(settings: &EngineSettings, map: &ShardMap, tenants: &TenantSet) -> Self {
         let defaults = Self {
             limits: settings.limits,
             timeout: settings.query_timeout,
             max_concurrent: settings.max_concurrent_queries,
         };
-        let of_tenant =
-            |tenant: &Tenant| map.limits.get(tenant.as_str()).map_or(defaults, |by| defaults.overridden(by));
-        tenants.all().iter().map(of_tenant).reduce(Self::and).unwrap_or(defaults)
+        let tenant_limits = |tenant: &Tenant| {
+            map.limits.get(tenant.as_str()).map_or(defaults, |overrides| defaults.with_overrides(overrides))
+        };
+        tenants.all().iter().map(tenant_limits).reduce(Self::strictest).unwrap_or(defaults)
     }
 
     /// Applies a tenant's overrides. An override of 0 is ignored.
-    fn overridden(self, by: &LimitOverrides) -> Self {
-        let said = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+    fn with_overrides(self, overrides: &LimitOverrides) -> Self {
+        let nonzero = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
         let limits = QueryLimits {
-            max_samples: said(by.max_query_samples).unwrap_or(self.limits.max_samples),
-            max_bytes: said(by.max_query_bytes).unwrap_or(self.limits.max_bytes),
+            max_samples: nonzero(overrides.max_query_samples).unwrap_or(self.limits.max_samples),
+            max_bytes: nonzero(overrides.max_query_bytes).unwrap_or(self.limits.max_bytes),
             ..self.limits
         };
-        let max_concurrent = said(by.max_concurrent_queries).and_then(|count| usize::try_from(count).ok());
+        let max_concurrent =
+            nonzero(overrides.max_concurrent_queries).and_then(|count| usize::try_from(count).ok());
         Self {
             limits,
-            timeout: said(by.max_query_ms).map_or(self.timeout, Duration::from_millis),
+            timeout: nonzero(overrides.max_query_ms).map_or(self.timeout, Duration::from_millis),
             max_concurrent: max_concurrent.unwrap_or(self.max_concurrent).max(1),
         }
     }
 
     /// Returns the lower value of each limit.
-    fn and(self, other: Self) -> Self {
+    fn strictest(self, other: Self) -> Self {
         let limits = QueryLimits {
             max_samples: self.limits.max_samples.min(other.limits.max_samples),
             max_series: self.limits.max_series.min(other.limits.max_series),
@@ -70,23 +72,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenant_has_its_own_bounds_and_several_have_the_least() {
+    fn applies_overrides_and_uses_lowest_limit_of_several_tenants() {
         let limits = QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30 };
-        let all = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
-        let more = all.overridden(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
-        let less = all.overridden(&LimitOverrides {
+        let defaults = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
+        let raised =
+            defaults.with_overrides(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
+        let lowered = defaults.with_overrides(&LimitOverrides {
             max_query_ms: Some(7),
             max_concurrent_queries: Some(1),
             ..Default::default()
         });
-        assert_eq!((more.limits.max_samples, more.timeout), (50, all.timeout));
+        assert_eq!((raised.limits.max_samples, raised.timeout), (50, defaults.timeout));
         assert_eq!(
-            (less.limits, less.timeout, less.max_concurrent),
-            (all.limits, Duration::from_millis(7), 1)
+            (lowered.limits, lowered.timeout, lowered.max_concurrent),
+            (defaults.limits, Duration::from_millis(7), 1)
         );
-        assert_eq!(more.and(less), less);
-        let nothing =
+        assert_eq!(raised.strictest(lowered), lowered);
+        let zero_overrides =
             LimitOverrides { max_query_samples: Some(0), max_query_ms: Some(0), ..Default::default() };
-        assert_eq!(all.overridden(&nothing), all);
+        assert_eq!(defaults.with_overrides(&zero_overrides), defaults);
     }
 }

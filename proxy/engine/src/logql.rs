@@ -5,5 +5,5 @@ mod patterns;
 mod volume;
 
 pub use executor::LogQueryExecutor;
-pub use patterns::{Pattern, find_patterns};
+pub use patterns::{LogPattern, find_patterns};
 pub use volume::VolumeRequest;

@@ -1,6 +1,6 @@
 //! Lookups in the metrics index: series, labels, metadata, exemplars and cardinality.
 
-use tricord_fragment::{Cardinality, FragmentBody, LabelQuery, Partial};
+use tricord_fragment::{CardinalityStats, FragmentBody, LabelQuery, Partial};
 use tricord_model::{Exemplar, Labels, MetricMetadata};
 
 use crate::context::QueryContext;
@@ -8,7 +8,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::merge::lists::{self, LimitedList};
 use crate::resources::QueryResources;
-use crate::scatter::{MissingShard, ReplicaSelection, Shards};
+use crate::scatter::{MissingShard, ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
 
 /// The result of a lookup.
@@ -19,7 +19,7 @@ pub struct LookupResult<T> {
     /// Shards that the value does not cover completely.
     pub missing: Vec<MissingShard>,
     /// The lookup's permit and memory reservation.
-    pub held: QueryResources,
+    pub resources: QueryResources,
 }
 
 /// Returns the sorted label sets of the matching series.
@@ -27,33 +27,37 @@ pub struct LookupResult<T> {
 /// # Errors
 /// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
 /// allowed.
-pub async fn series(
+pub async fn list_series(
     engine: &Engine,
     context: &QueryContext,
     query: LabelQuery,
 ) -> Result<LookupResult<LimitedList<Vec<Labels>>>, Error> {
     let limit = query.limit;
-    look_up(engine, context, FragmentBody::Series(query), |partials| lists::series(partials, limit)).await
+    run_lookup(engine, context, FragmentBody::Series(query), |partials| lists::merge_series(partials, limit))
+        .await
 }
 
 /// Returns the sorted label names of the matching series.
 ///
 /// # Errors
 /// Same as [`list_series`].
-pub async fn label_names(
+pub async fn list_label_names(
     engine: &Engine,
     context: &QueryContext,
     query: LabelQuery,
 ) -> Result<LookupResult<LimitedList<Vec<String>>>, Error> {
     let limit = query.limit;
-    look_up(engine, context, FragmentBody::LabelNames(query), |partials| lists::names(partials, limit)).await
+    run_lookup(engine, context, FragmentBody::LabelNames(query), |partials| {
+        lists::merge_names(partials, limit)
+    })
+    .await
 }
 
 /// Returns the sorted values of the label `name` in the matching series.
 ///
 /// # Errors
 /// Same as [`list_series`].
-pub async fn label_values(
+pub async fn list_label_values(
     engine: &Engine,
     context: &QueryContext,
     name: String,
@@ -61,7 +65,7 @@ pub async fn label_values(
 ) -> Result<LookupResult<LimitedList<Vec<String>>>, Error> {
     let limit = query.limit;
     let body = FragmentBody::LabelValues { name, query };
-    look_up(engine, context, body, |partials| lists::names(partials, limit)).await
+    run_lookup(engine, context, body, |partials| lists::merge_names(partials, limit)).await
 }
 
 /// Returns the metadata of the metric family `family`, or of all families if `family` is empty. A limit of 0
@@ -69,7 +73,7 @@ pub async fn label_values(
 ///
 /// # Errors
 /// Same as [`list_series`].
-pub async fn metadata(
+pub async fn list_metadata(
     engine: &Engine,
     context: &QueryContext,
     family: String,
@@ -77,45 +81,46 @@ pub async fn metadata(
     limit_per_family: u64,
 ) -> Result<LookupResult<Vec<(String, Vec<MetricMetadata>)>>, Error> {
     let body = FragmentBody::Metadata { family, limit };
-    look_up(engine, context, body, |partials| lists::metadata(partials, limit, limit_per_family)).await
+    run_lookup(engine, context, body, |partials| lists::merge_metadata(partials, limit, limit_per_family))
+        .await
 }
 
 /// Returns the exemplars of the matching series.
 ///
 /// # Errors
 /// Same as [`list_series`].
-pub async fn exemplars(
+pub async fn list_exemplars(
     engine: &Engine,
     context: &QueryContext,
     query: LabelQuery,
 ) -> Result<LookupResult<Vec<(Labels, Vec<Exemplar>)>>, Error> {
-    look_up(engine, context, FragmentBody::Exemplars(query), lists::exemplars).await
+    run_lookup(engine, context, FragmentBody::Exemplars(query), lists::merge_exemplars).await
 }
 
 /// Returns cardinality statistics with the `top` largest entries in each list.
 ///
 /// # Errors
 /// Same as [`list_series`].
-pub async fn cardinality(
+pub async fn compute_cardinality(
     engine: &Engine,
     context: &QueryContext,
     top: u32,
-) -> Result<LookupResult<Cardinality>, Error> {
+) -> Result<LookupResult<CardinalityStats>, Error> {
     // Each shard returns more entries than requested: an entry that is large in total may be small on every
     // shard.
     let body = FragmentBody::Cardinality { top: top.saturating_mul(10) };
-    look_up(engine, context, body, |partials| lists::cardinality(partials, top as usize)).await
+    run_lookup(engine, context, body, |partials| lists::merge_cardinality(partials, top as usize)).await
 }
 
-async fn look_up<T>(
+async fn run_lookup<T>(
     engine: &Engine,
     context: &QueryContext,
     body: FragmentBody,
     merge: impl FnOnce(Vec<Partial>) -> Result<T, Error>,
 ) -> Result<LookupResult<T>, Error> {
-    let mut held = engine.admit(context).await?;
-    let scattered = fetch(engine, context, Shards::All, ReplicaSelection::Few, body).await?;
-    held.join(scattered.held);
+    let mut resources = engine.admit(context).await?;
+    let scattered = fetch(engine, context, ShardSelection::All, ReplicaSelection::Few, body).await?;
+    resources.join(scattered.resources);
     let value = merge(scattered.partials)?;
-    Ok(LookupResult { value, missing: context.check_missing(scattered.missing)?, held })
+    Ok(LookupResult { value, missing: context.check_missing(scattered.missing)?, resources })
 }

@@ -7,13 +7,13 @@ use tricord_runtime::latency_histogram;
 
 /// The engine's metrics. Clones share their values.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub struct EngineMetrics {
     /// Running queries.
     pub running: Gauge,
     /// Queries in the admission queue.
     pub queued: Gauge,
     /// Queries rejected because the admission queue was full.
-    pub refused: Counter,
+    pub rejected: Counter,
     /// Latency of one fragment on one data node, measured in the proxy.
     pub fragment_seconds: Histogram,
     /// Bytes of partials received.
@@ -25,34 +25,45 @@ pub struct Metrics {
     /// Shards that were missing from results.
     pub missing_shards: Counter,
     /// Shards that were possibly stale in results.
-    pub behind_shards: Counter,
+    pub stale_shards: Counter,
     /// Raw samples that queries have read.
     pub samples: Counter,
 }
 
-impl Metrics {
+impl EngineMetrics {
     /// Creates the metrics and registers them with the prefix `tricord_proxy_`.
     #[must_use]
     pub fn new(registry: &tricord_runtime::Metrics) -> Self {
         let r = registry;
         let latency = |name: &str, help: &str| r.register(name, help, latency_histogram);
         Self {
-            running: r.gauge("tricord_proxy_queries_running", "Queries that run now"),
-            queued: r.gauge("tricord_proxy_queries_queued", "Queries that wait for their turn"),
-            refused: r.counter("tricord_proxy_queries_refused_total", "Queries refused as too many wait"),
-            fragment_seconds: latency("tricord_proxy_fragment_seconds", "Time of one fragment on one node"),
-            partial_bytes: r.counter("tricord_proxy_partial_bytes_total", "Bytes of partials received"),
-            retries: r
-                .counter("tricord_proxy_fragment_retries_total", "Fragments sent again to another replica"),
-            hedges: r
-                .counter("tricord_proxy_fragment_hedges_total", "Fragments sent to a second replica too"),
-            missing_shards: r
-                .counter("tricord_proxy_missing_shards_total", "Shards that were missing in answers"),
-            behind_shards: r.counter(
-                "tricord_proxy_behind_shards_total",
-                "Shards of which answers may have lacked the newest writes",
+            running: r.gauge("tricord_proxy_queries_running", "Queries that are currently running"),
+            queued: r.gauge("tricord_proxy_queries_queued", "Queries waiting in the admission queue"),
+            rejected: r.counter(
+                "tricord_proxy_queries_refused_total",
+                "Queries rejected because the admission queue was full",
             ),
-            samples: r.counter("tricord_proxy_samples_read_total", "Raw samples that queries have read"),
+            fragment_seconds: latency(
+                "tricord_proxy_fragment_seconds",
+                "Latency of one fragment on one data node",
+            ),
+            partial_bytes: r.counter(
+                "tricord_proxy_partial_bytes_total",
+                "Bytes of partial results received from data nodes",
+            ),
+            retries: r
+                .counter("tricord_proxy_fragment_retries_total", "Fragments retried on another replica"),
+            hedges: r.counter(
+                "tricord_proxy_fragment_hedges_total",
+                "Slow fragments that were also sent to a second replica",
+            ),
+            missing_shards: r
+                .counter("tricord_proxy_missing_shards_total", "Shards that were missing from query results"),
+            stale_shards: r.counter(
+                "tricord_proxy_behind_shards_total",
+                "Shards that were possibly stale in query results",
+            ),
+            samples: r.counter("tricord_proxy_samples_read_total", "Raw samples read by queries"),
         }
     }
 }

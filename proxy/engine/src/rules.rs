@@ -5,7 +5,7 @@ use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric as log_metric;
 use tricord_model::{Labels, Tenant};
 use tricord_promql::ast::Expr;
-use tricord_promql::value::{ABSENT, Column, Grid, QueryValue};
+use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
 use tricord_traceql::ast::Body;
 use tricord_traceql::metric as trace_metric;
 use tricord_traceql::value::Value;
@@ -15,18 +15,18 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::logql::LogQueryExecutor;
 use crate::promql::{QueryRequest, execute};
-use crate::tenants::Tenants;
+use crate::tenants::TenantSet;
 use crate::traceql::TraceQueryExecutor;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Returns the context of a query at the current time that allows no partial results.
-pub(crate) fn context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
-    Ok(engine.context(Tenants::from_slice(tenants)?, tricord_runtime::now_ms()))
+pub(crate) fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
+    Ok(engine.context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms()))
 }
 
 /// Formats a value as a label value, without quotes around strings.
-fn text_of(value: &Value<'_>) -> String {
+fn format_label_value(value: &Value<'_>) -> String {
     match value {
         Value::Text(text) => text.clone().into_owned(),
         value => value.to_string(),
@@ -37,15 +37,15 @@ fn text_of(value: &Value<'_>) -> String {
 ///
 /// # Errors
 /// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
-pub async fn promql(
+pub async fn evaluate_promql(
     engine: &Engine,
     tenants: &[Tenant],
     expr: &Expr,
     text: &str,
-    grid: Grid,
+    grid: EvalGrid,
 ) -> Result<QueryValue, Error> {
     let request = QueryRequest {
-        context: context(engine, tenants)?,
+        context: create_context(engine, tenants)?,
         expr: expr.clone(),
         text: text.into(),
         grid,
@@ -60,31 +60,39 @@ pub async fn promql(
 ///
 /// # Errors
 /// Same as [`evaluate_promql`].
-pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) -> Result<QueryValue, Error> {
-    let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
-    let steps =
-        tricord_series::StepGrid::from_range(nanos(grid.start_ms), nanos(grid.end_ms), nanos(grid.step_ms));
-    let context = context(engine, tenants)?;
+pub async fn evaluate_logql(
+    engine: &Engine,
+    tenants: &[Tenant],
+    text: &str,
+    grid: EvalGrid,
+) -> Result<QueryValue, Error> {
+    let to_nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
+    let steps = tricord_series::StepGrid::from_range(
+        to_nanos(grid.start_ms),
+        to_nanos(grid.end_ms),
+        to_nanos(grid.step_ms),
+    );
+    let context = create_context(engine, tenants)?;
     let LogqlExpr::Metric(expr) = tricord_logql::parse(text)? else {
-        return Err(Error::BadData("the query answers lines, not numbers".to_owned()));
+        return Err(Error::BadData("expected a metric query, but got a log query".to_owned()));
     };
     let value = LogQueryExecutor::start(engine, context).await?.evaluate(expr, steps).await?;
     let series = match value {
-        log_metric::Value::Scalar(number) => return Ok(QueryValue::Scalar(vec![number; grid.steps()])),
-        log_metric::Value::Series(series) => series,
+        log_metric::MetricValue::Scalar(number) => return Ok(QueryValue::Scalar(vec![number; grid.steps()])),
+        log_metric::MetricValue::Series(series) => series,
     };
-    let column = |series: log_metric::Series| {
+    let to_column = |series: log_metric::MetricSeries| {
         let mut floats = vec![ABSENT; grid.steps()];
         for (time_ns, value) in series.points {
             let step = (time_ns / NANOS_PER_MS).saturating_sub(grid.start_ms) / grid.step_ms.max(1);
-            if let Some(place) = usize::try_from(step).ok().and_then(|step| floats.get_mut(step)) {
-                *place = value;
+            if let Some(slot) = usize::try_from(step).ok().and_then(|step| floats.get_mut(step)) {
+                *slot = value;
             }
         }
         let pairs = series.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        Column { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
+        SeriesColumn { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
     };
-    Ok(QueryValue::Vector(series.into_iter().map(column).collect()))
+    Ok(QueryValue::Vector(series.into_iter().map(to_column).collect()))
 }
 
 /// Evaluates a TraceQL metric query. Each point covers the spans of the step that ends at its timestamp, even
@@ -92,31 +100,34 @@ pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) 
 ///
 /// # Errors
 /// Same as [`evaluate_promql`].
-pub async fn traceql(
+pub async fn evaluate_traceql(
     engine: &Engine,
     tenants: &[Tenant],
     text: &str,
-    grid: Grid,
+    grid: EvalGrid,
 ) -> Result<QueryValue, Error> {
     let query = tricord_traceql::parse(text).map_err(|error| Error::BadData(error.to_string()))?;
-    let is_weighed = query.is_weighed();
+    let is_weighted = query.is_weighed();
     let Body::Series(series) = query.body else {
-        return Err(Error::BadData("the query finds spans: put `| rate()` behind it".to_owned()));
+        return Err(Error::BadData(
+            "expected a metric query, but got a span search; append a function such as `| rate()`".to_owned(),
+        ));
     };
-    let times = tricord_series::StepGrid::with_points(
+    let steps = tricord_series::StepGrid::with_points(
         grid.start_ms.saturating_mul(NANOS_PER_MS),
         grid.step_ms.max(1).saturating_mul(NANOS_PER_MS),
         grid.steps(),
     );
-    let queries = TraceQueryExecutor::start(engine, context(engine, tenants)?).await?;
-    let column = |line: trace_metric::Line| {
-        let texts: Vec<String> = line.labels.iter().map(|(_, value)| text_of(value)).collect();
-        let names = line.labels.iter().map(|(name, _)| name.as_str());
-        let pairs = names.zip(texts.iter().map(String::as_str));
-        let floats = line.points.iter().map(|value| if value.is_nan() { ABSENT } else { *value });
+    let executor = TraceQueryExecutor::start(engine, create_context(engine, tenants)?).await?;
+    let to_column = |time_series: trace_metric::TimeSeries| {
+        let values: Vec<String> =
+            time_series.labels.iter().map(|(_, value)| format_label_value(value)).collect();
+        let names = time_series.labels.iter().map(|(name, _)| name.as_str());
+        let pairs = names.zip(values.iter().map(String::as_str));
+        let floats = time_series.points.iter().map(|value| if value.is_nan() { ABSENT } else { *value });
         let floats = floats.collect();
-        Column { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
+        SeriesColumn { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
     };
-    let found = queries.series(&series, times, Some(0), is_weighed).await?;
-    Ok(QueryValue::Vector(found.items.into_iter().map(column).collect()))
+    let result = executor.evaluate_metrics(&series, steps, Some(0), is_weighted).await?;
+    Ok(QueryValue::Vector(result.items.into_iter().map(to_column).collect()))
 }

@@ -18,48 +18,48 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tricord_fragment::{Fragment, FragmentStats, Partial};
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::{Epoch, NodeId, ShardId, Tenant, TraceId};
 use tricord_routing::{ShardMap, target_shard, trace_shard};
 use tricord_runtime::{LogLimiter, MemoryBudget};
 use tricord_wire::ErrorKind as WireKind;
 
 use crate::error::{Error, timed_out};
-use crate::metrics::Metrics;
-use crate::plan::target::Target;
+use crate::metrics::EngineMetrics;
+use crate::plan::target::ScrapeTarget;
 use crate::resources::QueryResources;
 use call::NodeResponse;
-use progress::Progress;
+use progress::RetryState;
 
 pub use assign::ReplicaSelection;
-pub(crate) use missing::shard_numbers;
-pub use missing::{MissingReason, MissingShard, missing_text, shard_ranges};
+pub(crate) use missing::format_shards;
+pub use missing::{MissingReason, MissingShard, describe_missing, format_shard_ranges};
 
 /// The shards on which a fragment runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shards {
+pub enum ShardSelection {
     /// All shards.
     All,
     /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample
     /// of traces.
     EveryNth(NonZeroUsize),
     /// The shard that stores the tenant's spans of a trace.
-    OfTrace(TraceId),
+    Trace(TraceId),
     /// The shard that stores the tenant's series of a scrape target.
-    OfTarget(Target),
+    Target(ScrapeTarget),
 }
 
 /// A fragment to run.
 #[derive(Clone, Debug)]
-pub struct Job {
+pub struct ScatterJob {
     /// The tenant whose data is read.
     pub tenant: Tenant,
     /// The shards to read.
-    pub shards: Shards,
+    pub shards: ShardSelection,
     /// The fragment that the data nodes execute.
     pub fragment: Fragment,
     /// How replicas are selected.
-    pub spread: ReplicaSelection,
+    pub replica_selection: ReplicaSelection,
     /// The deadline of the query.
     pub deadline: Instant,
 }
@@ -89,7 +89,7 @@ pub struct ScatterResult {
     /// The cost of each successful call.
     pub calls: Vec<CallReport>,
     /// The memory reservation of the partials.
-    pub(crate) held: QueryResources,
+    pub(crate) resources: QueryResources,
 }
 
 impl ScatterResult {
@@ -97,20 +97,20 @@ impl ScatterResult {
     pub(crate) fn add(&mut self, other: Self) {
         self.partials.extend(other.partials);
         self.calls.extend(other.calls);
-        self.held.join(other.held);
+        self.resources.join(other.resources);
         self.missing.extend(other.missing);
         self.missing.sort_unstable();
         self.missing.dedup();
     }
 }
 
-/// Concurrency limit and timeouts of [`Scatter`].
+/// Concurrency limit and timeouts of [`ScatterExecutor`].
 #[derive(Clone, Copy, Debug)]
 pub struct ScatterConfig {
     /// Maximum number of requests to data nodes in flight, over all queries.
     pub max_in_flight: usize,
     /// How long to retry replicas before a shard counts as missing.
-    pub retry_for: Duration,
+    pub retry_timeout: Duration,
     /// Maximum delay before a call is also sent to another replica. The delay is shorter if the recent p95
     /// latency is lower. `None` disables hedging.
     pub hedge_after: Option<Duration>,
@@ -120,7 +120,7 @@ impl Default for ScatterConfig {
     fn default() -> Self {
         Self {
             max_in_flight: 256,
-            retry_for: Duration::from_secs(2),
+            retry_timeout: Duration::from_secs(2),
             hedge_after: Some(Duration::from_secs(2)),
         }
     }
@@ -130,24 +130,29 @@ impl Default for ScatterConfig {
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends fragments to data nodes.
-pub struct Scatter {
-    cluster: Cluster,
-    local: OnceLock<local::Local>,
+pub struct ScatterExecutor {
+    cluster: ClusterHandle,
+    local: OnceLock<local::LocalDataNode>,
     permits: Arc<Semaphore>,
     config: ScatterConfig,
-    metrics: Metrics,
+    metrics: EngineMetrics,
     /// The memory budget for partials.
     memory: MemoryBudget,
-    turn: AtomicU64,
-    hedges: hedge::HedgeBudget,
-    recent: hedge::LatencyTracker,
-    told_missing: LogLimiter,
+    rotation: AtomicU64,
+    hedge_budget: hedge::HedgeBudget,
+    latencies: hedge::LatencyTracker,
+    missing_log_limiter: LogLimiter,
 }
 
-impl Scatter {
+impl ScatterExecutor {
     /// Creates an executor for the data nodes of `cluster`.
     #[must_use]
-    pub fn new(cluster: Cluster, config: ScatterConfig, metrics: Metrics, memory: MemoryBudget) -> Self {
+    pub fn new(
+        cluster: ClusterHandle,
+        config: ScatterConfig,
+        metrics: EngineMetrics,
+        memory: MemoryBudget,
+    ) -> Self {
         let permits = Arc::new(Semaphore::new(config.max_in_flight));
         Self {
             cluster,
@@ -156,16 +161,16 @@ impl Scatter {
             config,
             metrics,
             memory,
-            turn: AtomicU64::new(0),
-            hedges: hedge::HedgeBudget::default(),
-            recent: hedge::LatencyTracker::default(),
-            told_missing: LogLimiter::new(LOG_INTERVAL),
+            rotation: AtomicU64::new(0),
+            hedge_budget: hedge::HedgeBudget::default(),
+            latencies: hedge::LatencyTracker::default(),
+            missing_log_limiter: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
     /// Returns the cluster client.
     #[must_use]
-    pub fn cluster(&self) -> &Cluster {
+    pub fn cluster(&self) -> &ClusterHandle {
         &self.cluster
     }
 
@@ -175,84 +180,91 @@ impl Scatter {
     /// [`Error::Unavailable`] if the cluster has no shards yet, [`Error::Timeout`] at the deadline, and any
     /// data node error that a retry on another replica would not fix. A shard without a live replica is not
     /// an error; it is listed in [`ScatterResult::missing`].
-    pub async fn run(&self, job: &Job) -> Result<ScatterResult, Error> {
-        if let Some(done) = self.at_once(job) {
-            return Ok(done);
+    pub async fn run(&self, job: &ScatterJob) -> Result<ScatterResult, Error> {
+        if let Some(result) = self.try_run_inline(job) {
+            return Ok(result);
         }
         // The future is large. Unboxed, it would be copied by every async function that awaits this one, for
         // every query.
-        let run = Box::pin(self.run_to_end(job));
-        let left = job.deadline.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, run).await {
+        let run = Box::pin(self.run_with_retries(job));
+        let remaining = job.deadline.saturating_duration_since(Instant::now());
+        match tokio::time::timeout(remaining, run).await {
             Ok(result) => result,
             Err(_) => Err(timed_out()),
         }
     }
 
-    async fn run_to_end(&self, job: &Job) -> Result<ScatterResult, Error> {
-        let waiting = self.shards(job).await?;
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+    async fn run_with_retries(&self, job: &ScatterJob) -> Result<ScatterResult, Error> {
+        let waiting = self.resolve_shards(job).await?;
+        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         let encoded: bytes::Bytes = job.fragment.encode()?.into();
-        let mut progress = Progress::new(waiting, Instant::now());
-        let mut done = ScatterResult::default();
+        let mut state = RetryState::new(waiting, Instant::now());
+        let mut result = ScatterResult::default();
         let mut in_flight = FuturesUnordered::new();
         loop {
             let map = self.cluster.map();
-            let waiting = progress.take_waiting(&map);
-            let local = |node| self.cluster.is_local(node);
-            let assigned = assign::assign(&map, &waiting, &progress.tried, &local, job.spread, turn);
+            let waiting = state.take_waiting(&map);
+            let is_local = |node| self.cluster.is_local(node);
+            let assigned = assign::assign_replicas(
+                &map,
+                &waiting,
+                &state.tried,
+                &is_local,
+                job.replica_selection,
+                rotation,
+            );
             for (node, shards) in assigned.by_node {
-                for shards in batches(shards, progress.alone) {
-                    in_flight.push(self.ask(job, map.clone(), node, shards, encoded.clone()));
+                for shards in split_into_requests(shards, state.isolate_shards) {
+                    in_flight.push(self.call_with_hedging(job, map.clone(), node, shards, encoded.clone()));
                 }
             }
-            progress.waiting = assigned.nobody;
+            state.waiting = assigned.unassigned;
             match in_flight.next().await {
-                Some(Ok(answers)) => {
-                    for NodeResponse { partial, report, held } in answers {
-                        done.partials.push(partial);
-                        done.calls.push(report);
-                        done.held.join(held);
+                Some(Ok(responses)) => {
+                    for NodeResponse { partial, report, resources } in responses {
+                        result.partials.push(partial);
+                        result.calls.push(report);
+                        result.resources.join(resources);
                     }
                 }
-                Some(Err(refused)) => self.refused(refused, &mut progress)?,
+                Some(Err(failure)) => self.handle_failure(failure, &mut state)?,
                 None => {
-                    match progress.next_round(&map, self.config.retry_for, job.deadline, Instant::now()) {
-                        Some(wait) => _ = self.cluster.newer_than(map.version, wait).await,
+                    match state.next_round(&map, self.config.retry_timeout, job.deadline, Instant::now()) {
+                        Some(wait) => _ = self.cluster.wait_for_newer_map(map.version, wait).await,
                         None => break,
                     }
                 }
             }
         }
-        self.ask_survivors(job, &encoded, &mut progress, &mut done).await?;
-        done.missing.extend(missing(progress)?);
-        self.tell_missing(&done.missing);
-        Ok(done)
+        self.run_stale_reads(job, &encoded, &mut state, &mut result).await?;
+        result.missing.extend(collect_missing(state)?);
+        self.report_missing(&result.missing);
+        Ok(result)
     }
 
     /// Counts missing and possibly stale shards, and logs a rate-limited warning.
-    fn tell_missing(&self, missing: &[MissingShard]) {
-        let (absent, behind) = (MissingShard::numbers(missing), MissingShard::behind(missing));
-        self.metrics.missing_shards.inc_by(absent.len() as u64);
-        self.metrics.behind_shards.inc_by(behind.len() as u64);
+    fn report_missing(&self, missing: &[MissingShard]) {
+        let (unavailable, stale) = (MissingShard::unavailable_ids(missing), MissingShard::stale_ids(missing));
+        self.metrics.missing_shards.inc_by(unavailable.len() as u64);
+        self.metrics.stale_shards.inc_by(stale.len() as u64);
         if !missing.is_empty()
-            && let Some(others) = self.told_missing.should_log()
+            && let Some(suppressed) = self.missing_log_limiter.should_log()
         {
-            let (absent, behind) = (shard_numbers(&absent), shard_numbers(&behind));
+            let (unavailable, stale) = (format_shards(&unavailable), format_shards(&stale));
             tracing::warn!(
-                absent,
-                behind,
-                others,
-                "answers lack shards that have no live replica or are damaged, or the newest writes of some"
+                unavailable,
+                stale,
+                suppressed,
+                "returning partial results: shards have no live replica, are corrupt or are possibly stale"
             );
         }
     }
 
     /// Returns the shards of `job`. If the shard map is empty, waits up to `retry_timeout` for a newer map.
-    async fn shards(&self, job: &Job) -> Result<Vec<ShardId>, Error> {
+    async fn resolve_shards(&self, job: &ScatterJob) -> Result<Vec<ShardId>, Error> {
         let mut map = self.cluster.map();
         if map.shards.is_empty()
-            && let Ok(newer) = self.cluster.newer_than(map.version, self.config.retry_for).await
+            && let Ok(newer) = self.cluster.wait_for_newer_map(map.version, self.config.retry_timeout).await
         {
             map = newer;
         }
@@ -260,79 +272,82 @@ impl Scatter {
             return Err(Error::Unavailable(format!("the cluster is being restored from backup {backup}")));
         }
         if map.shards.is_empty() {
-            let text = "the cluster has no shards yet: it was not initialized, or metadata cannot be reached";
-            return Err(Error::Unavailable(text.to_owned()));
+            let message = "the cluster has no shards yet: it is not initialized, or the metadata service is \
+                 unreachable";
+            return Err(Error::Unavailable(message.to_owned()));
         }
-        Ok(shards_of(job, &map))
+        Ok(select_shards(job, &map))
     }
 
     /// Schedules a retry for the shards of a failed call, or returns the error if a retry cannot help.
-    fn refused(&self, refused: call::NodeFailure, progress: &mut Progress) -> Result<(), Error> {
-        if refused.is_own {
-            return Err(refused.error.into());
+    fn handle_failure(&self, failure: call::NodeFailure, state: &mut RetryState) -> Result<(), Error> {
+        if failure.is_out_of_memory {
+            return Err(failure.error.into());
         }
-        if refused.error.kind == WireKind::NotServing {
-            progress.held_back.extend(refused.shards.iter().map(|shard| (*shard, refused.node)));
+        if failure.error.kind == WireKind::NotServing {
+            state.not_serving.extend(failure.shards.iter().map(|shard| (*shard, failure.node)));
         }
-        let elsewhere = match refused.error.kind {
+        let should_retry = match failure.error.kind {
             WireKind::StaleEpoch | WireKind::NotServing => {
-                progress.alone |= refused.shards.len() > 1 && !progress.tried.is_empty();
+                state.isolate_shards |= failure.shards.len() > 1 && !state.tried.is_empty();
                 true
             }
             // One of the shards is corrupt. Request each separately to identify it.
-            WireKind::Corrupt if refused.shards.len() > 1 => {
-                progress.alone = true;
-                progress.waiting.extend(refused.shards);
+            WireKind::Corrupt if failure.shards.len() > 1 => {
+                state.isolate_shards = true;
+                state.waiting.extend(failure.shards);
                 return Ok(());
             }
             WireKind::Corrupt => {
-                tracing::warn!(node = refused.node.0, error = %refused.error, "a data node met damage");
-                progress.damaged.extend(&refused.shards);
+                tracing::warn!(node = failure.node.0, error = %failure.error, "data node reported corrupt data");
+                state.corrupt.extend(&failure.shards);
                 true
             }
             // `NotFound` means that the node has since been removed from the shard map.
             WireKind::Unavailable | WireKind::NotFound | WireKind::Overloaded => true,
             // Retry once, because the node may be faulty. A bug would fail on every replica.
             WireKind::Internal => {
-                !refused.shards.iter().any(|shard| progress.tried.iter().any(|(s, _)| s == shard))
+                !failure.shards.iter().any(|shard| state.tried.iter().any(|(s, _)| s == shard))
             }
             // The node uses the query's deadline, so the query has timed out.
             WireKind::Timeout => return Err(timed_out()),
             _ => false,
         };
-        if !elsewhere {
-            return Err(refused.error.into());
+        if !should_retry {
+            return Err(failure.error.into());
         }
         self.metrics.retries.inc();
-        tracing::debug!(node = refused.node.0, error = %refused.error, "a data node refused a fragment");
-        progress.retry(refused.node, refused.shards, refused.error);
+        tracing::debug!(node = failure.node.0, error = %failure.error, "fragment failed on a data node; retrying");
+        state.retry(failure.node, failure.shards, failure.error);
         Ok(())
     }
 }
 
 /// Returns the shards of `job`. `map` must have at least one shard.
-fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
+fn select_shards(job: &ScatterJob, map: &ShardMap) -> Vec<ShardId> {
     match &job.shards {
-        Shards::All => map.shards.iter().map(|config| config.shard).collect(),
-        Shards::EveryNth(n) => map.shards.iter().step_by(n.get()).map(|config| config.shard).collect(),
-        Shards::OfTrace(id) => vec![trace_shard(&job.tenant, id, map.shards.len() as u32)],
-        Shards::OfTarget(Target { job: name, instance }) => {
+        ShardSelection::All => map.shards.iter().map(|config| config.shard).collect(),
+        ShardSelection::EveryNth(n) => {
+            map.shards.iter().step_by(n.get()).map(|config| config.shard).collect()
+        }
+        ShardSelection::Trace(id) => vec![trace_shard(&job.tenant, id, map.shards.len() as u32)],
+        ShardSelection::Target(ScrapeTarget { job: name, instance }) => {
             vec![target_shard(&job.tenant, name, instance, map.shards.len() as u32)]
         }
     }
 }
 
 /// Groups a node's shards into one request, or into one request per shard if `isolate_shards` is set.
-fn batches(shards: Vec<(ShardId, Epoch)>, alone: bool) -> Vec<Vec<(ShardId, Epoch)>> {
-    if alone { shards.into_iter().map(|shard| vec![shard]).collect() } else { vec![shards] }
+fn split_into_requests(shards: Vec<(ShardId, Epoch)>, isolate_shards: bool) -> Vec<Vec<(ShardId, Epoch)>> {
+    if isolate_shards { shards.into_iter().map(|shard| vec![shard]).collect() } else { vec![shards] }
 }
 
 /// Returns the shards without a response. If the last error came from a live node that was overloaded or
 /// failed internally, returns that error instead.
-fn missing(progress: Progress) -> Result<Vec<MissingShard>, Error> {
-    match progress.last_error {
-        _ if progress.waiting.is_empty() => Ok(vec![]),
+fn collect_missing(state: RetryState) -> Result<Vec<MissingShard>, Error> {
+    match state.last_error {
+        _ if state.waiting.is_empty() => Ok(vec![]),
         Some(error) if matches!(error.kind, WireKind::Overloaded | WireKind::Internal) => Err(error.into()),
-        _ => Ok(MissingShard::of(progress.waiting, &progress.damaged)),
+        _ => Ok(MissingShard::from_shards(state.waiting, &state.corrupt)),
     }
 }

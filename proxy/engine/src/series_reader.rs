@@ -1,7 +1,7 @@
 //! Reads raw series for clients that evaluate queries themselves, such as Prometheus remote read.
 
 use tricord_fragment::{FragmentBody, LabelQuery};
-use tricord_model::{Labels, Points};
+use tricord_model::{Labels, SeriesPoints};
 use tricord_runtime::now_ms;
 
 use crate::context::QueryContext;
@@ -10,20 +10,20 @@ use crate::error::{Error, too_many_samples};
 use crate::limits::TenantQueryLimits;
 use crate::merge::lists;
 use crate::resources::QueryResources;
-use crate::scatter::{ReplicaSelection, Shards};
+use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
-use crate::tenants::Tenants;
+use crate::tenants::TenantSet;
 
 /// A sequence of reads that share one sample limit. Each read has its own timeout, and a missing shard fails
 /// it.
 #[derive(Debug)]
 pub struct SeriesReader {
-    tenants: Tenants,
+    tenants: TenantSet,
     limits: TenantQueryLimits,
-    samples_left: u64,
+    remaining_samples: u64,
     /// The permit, and the memory that the caller reserves for its response. If the caller releases the
     /// permit, the next read waits for a new one.
-    pub held: QueryResources,
+    pub resources: QueryResources,
 }
 
 impl SeriesReader {
@@ -31,10 +31,10 @@ impl SeriesReader {
     ///
     /// # Errors
     /// Fails if the admission queue is full or the wait times out.
-    pub async fn start(engine: &Engine, tenants: Tenants) -> Result<Self, Error> {
+    pub async fn start(engine: &Engine, tenants: TenantSet) -> Result<Self, Error> {
         let limits = engine.limits(&tenants);
-        let held = engine.admit(&QueryContext::new(tenants.clone(), now_ms(), limits)).await?;
-        Ok(Self { tenants, limits, samples_left: limits.limits.max_samples, held })
+        let resources = engine.admit(&QueryContext::new(tenants.clone(), now_ms(), limits)).await?;
+        Ok(Self { tenants, limits, remaining_samples: limits.limits.max_samples, resources })
     }
 
     /// Returns the matching series, sorted by labels, and the reservation of their memory. With
@@ -47,35 +47,35 @@ impl SeriesReader {
         engine: &Engine,
         query: LabelQuery,
         labels_only: bool,
-    ) -> Result<(Vec<(Labels, Points)>, QueryResources), Error> {
-        if !self.held.has_permit() {
+    ) -> Result<(Vec<(Labels, SeriesPoints)>, QueryResources), Error> {
+        if !self.resources.has_permit() {
             let permit = engine.admit(&self.context()).await?;
-            self.held.join(permit);
+            self.resources.join(permit);
         }
         let context = self.context();
         let body = if labels_only { FragmentBody::Series(query) } else { FragmentBody::Raw(query) };
-        let scattered = fetch(engine, &context, Shards::All, ReplicaSelection::Even, body).await?;
+        let scattered = fetch(engine, &context, ShardSelection::All, ReplicaSelection::Even, body).await?;
         context.check_missing(scattered.missing)?;
         let samples: u64 = scattered.calls.iter().map(|call| call.stats.samples).sum();
         engine.metrics().samples.inc_by(samples);
         let max_samples = self.limits.limits.max_samples;
-        self.samples_left =
-            self.samples_left.checked_sub(samples).ok_or_else(|| too_many_samples(max_samples))?;
+        self.remaining_samples =
+            self.remaining_samples.checked_sub(samples).ok_or_else(|| too_many_samples(max_samples))?;
         let partials = scattered.partials;
         let merged = tricord_runtime::blocking(move || match labels_only {
             true => {
-                let series = lists::series(partials, 0)?.items;
-                Ok::<_, Error>(series.into_iter().map(|labels| (labels, Points::default())).collect())
+                let series = lists::merge_series(partials, 0)?.items;
+                Ok::<_, Error>(series.into_iter().map(|labels| (labels, SeriesPoints::default())).collect())
             }
-            false => lists::raw(partials),
+            false => lists::merge_raw_samples(partials),
         });
-        Ok((merged.await?, scattered.held))
+        Ok((merged.await?, scattered.resources))
     }
 
     /// Returns a context whose timeout starts now.
     fn context(&self) -> QueryContext {
         let mut context = QueryContext::new(self.tenants.clone(), now_ms(), self.limits);
-        context.limits.max_samples = self.samples_left;
+        context.limits.max_samples = self.remaining_samples;
         context
     }
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use tricord_fragment::QueryLimits;
-use tricord_model::{Retention, Tenant};
+use tricord_model::{RetentionPolicy, Tenant};
 use tricord_promql::parser::ParserOptions;
 
-use crate::tenants::Tenants;
+use crate::tenants::TenantSet;
 
 /// Validated settings of the engine. A tenant's limit overrides in the shard map take precedence.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct EngineSettings {
     /// Maximum number of running queries.
     pub max_concurrent_queries: usize,
     /// Maximum number of queries that wait for a permit.
@@ -30,7 +30,7 @@ pub struct Settings {
     /// Step of PromQL subqueries that specify none.
     pub default_subquery_step_ms: i64,
     /// Retention of each tenant. Must match that of the data nodes.
-    pub retention: Retention,
+    pub retention: RetentionPolicy,
     /// Whether experimental PromQL functions are allowed.
     pub experimental_functions: bool,
     /// Whether metric names are dropped only at the end of a PromQL query.
@@ -39,19 +39,19 @@ pub struct Settings {
     pub start_timestamps: bool,
 }
 
-impl Settings {
+impl EngineSettings {
     /// Returns the retention horizon: the time before which a tenant's data has expired.
     #[must_use]
     pub fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
-        self.retention.of(tenant).horizon_ms(now_ms)
+        self.retention.class_for(tenant).horizon_ms(now_ms)
     }
 
     /// Returns the longest retention of `tenants`, or `None` if it is unlimited.
     #[must_use]
-    pub fn keep_ms(&self, tenants: &Tenants) -> Option<i64> {
+    pub fn max_retention_ms(&self, tenants: &TenantSet) -> Option<i64> {
         let mut longest = Some(0);
         for tenant in tenants.all() {
-            longest = longest.zip(self.retention.of(tenant).keep_ms).map(|(one, other)| one.max(other));
+            longest = longest.zip(self.retention.class_for(tenant).period_ms).map(|(a, b)| a.max(b));
         }
         longest
     }

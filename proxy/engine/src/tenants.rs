@@ -14,9 +14,9 @@ const SEPARATOR: char = '|';
 
 /// The tenants of a query, sorted and deduplicated. Most queries have one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tenants(Arc<[Tenant]>);
+pub struct TenantSet(Arc<[Tenant]>);
 
-impl Tenants {
+impl TenantSet {
     /// Creates a set from `tenants`.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl Tenants {
         match tenants.len() {
             ..=MAX_TENANTS => Ok(Self(tenants.into())),
             count => Err(Error::BadData(format!(
-                "X-Scope-OrgID names {count} tenants: at most {MAX_TENANTS} are allowed"
+                "X-Scope-OrgID contains {count} tenants, which exceeds the limit of {MAX_TENANTS}"
             ))),
         }
     }
@@ -51,7 +51,7 @@ impl Tenants {
 
     /// Returns whether there is more than one tenant.
     #[must_use]
-    pub fn are_several(&self) -> bool {
+    pub fn is_multi_tenant(&self) -> bool {
         self.0.len() > 1
     }
 
@@ -59,32 +59,32 @@ impl Tenants {
     ///
     /// # Errors
     /// [`Error::BadData`] if there is more than one tenant.
-    pub fn only(&self) -> Result<&Tenant, Error> {
+    pub fn single(&self) -> Result<&Tenant, Error> {
         match &*self.0 {
             [tenant] => Ok(tenant),
             _ => Err(Error::BadData(format!(
-                "X-Scope-OrgID names several tenants ({self}): they can be read together, and changed one at a time"
+                "X-Scope-OrgID contains several tenants ({self}), but this request requires a single tenant"
             ))),
         }
     }
 }
 
-impl Default for Tenants {
+impl Default for TenantSet {
     fn default() -> Self {
         Tenant::default().into()
     }
 }
 
-impl From<Tenant> for Tenants {
+impl From<Tenant> for TenantSet {
     fn from(tenant: Tenant) -> Self {
         Self(Arc::new([tenant]))
     }
 }
 
-impl fmt::Display for Tenants {
+impl fmt::Display for TenantSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, tenant) in self.0.iter().enumerate() {
-            write!(f, "{}{tenant}", if at == 0 { "" } else { "|" })?;
+        for (index, tenant) in self.0.iter().enumerate() {
+            write!(f, "{}{tenant}", if index == 0 { "" } else { "|" })?;
         }
         Ok(())
     }
@@ -95,25 +95,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_sorted_and_count_once() {
+    fn parse_sorts_deduplicates_and_validates_names() {
         for (names, expected) in [("b|a|b", Some("a|b")), ("a", Some("a")), ("tricord|a", Some("a|tricord"))]
         {
-            assert_eq!(Tenants::parse(names).ok().map(|tenants| tenants.to_string()).as_deref(), expected);
+            assert_eq!(TenantSet::parse(names).ok().map(|tenants| tenants.to_string()).as_deref(), expected);
         }
-        for wrong in ["", "|", "a|", "|a", "a||b", "a|b/c", "a |b", "a|.."] {
-            let error = Tenants::parse(wrong).unwrap_err();
-            assert!(error.to_string().contains("is not valid"), "{wrong}: {error}");
+        for invalid in ["", "|", "a|", "|a", "a||b", "a|b/c", "a |b", "a|.."] {
+            let error = TenantSet::parse(invalid).unwrap_err();
+            assert!(error.to_string().contains("is not valid"), "{invalid}: {error}");
         }
-        let many = |count: usize| (0..count).map(|name| name.to_string()).collect::<Vec<_>>().join("|");
-        assert_eq!(Tenants::parse(&many(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
-        assert_eq!(Tenants::parse(&format!("{}|0|1", many(MAX_TENANTS))).unwrap().all().len(), MAX_TENANTS);
-        assert!(Tenants::parse(&many(MAX_TENANTS + 1)).unwrap_err().to_string().contains("17 tenants"));
+        let numbered_names =
+            |count: usize| (0..count).map(|name| name.to_string()).collect::<Vec<_>>().join("|");
+        assert_eq!(TenantSet::parse(&numbered_names(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
+        assert_eq!(
+            TenantSet::parse(&format!("{}|0|1", numbered_names(MAX_TENANTS))).unwrap().all().len(),
+            MAX_TENANTS
+        );
+        assert!(
+            TenantSet::parse(&numbered_names(MAX_TENANTS + 1))
+                .unwrap_err()
+                .to_string()
+                .contains("17 tenants")
+        );
     }
 
     #[test]
-    fn one_alone_is_changed() {
-        assert_eq!(Tenants::default().only().unwrap(), &Tenant::default());
-        let error = Tenants::parse("shop|pay").unwrap().only().unwrap_err();
+    fn single_rejects_several_tenants() {
+        assert_eq!(TenantSet::default().single().unwrap(), &Tenant::default());
+        let error = TenantSet::parse("shop|pay").unwrap().single().unwrap_err();
         assert!(error.to_string().contains("(pay|shop)"), "{error}");
     }
 }

@@ -3,5 +3,5 @@
 mod executor;
 mod incremental_search;
 
-pub use executor::{PartialList, SERVICE_NAME, Search, Trace, TraceQueryExecutor};
+pub use executor::{LoadedTrace, PartialList, SERVICE_NAME, TraceQueryExecutor, TraceSearchRequest};
 pub use incremental_search::IncrementalSearch;

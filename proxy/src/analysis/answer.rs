@@ -3,51 +3,55 @@
 use serde::Serialize;
 use tricord_proxy_engine::Error;
 
-use super::Reading;
-use super::errors::Failures;
-use super::gaps::{GapLine, gaps};
-use super::marks::{Asynchronous, ClockShift, LinkLine, LostSpan};
-use super::own_time::OwnTime;
+use super::TraceAnalyzer;
+use super::errors::FailureReport;
+use super::gaps::{GapSummary, summarize_gaps};
+use super::marks::{AsyncSpan, ClockShift, LinkSummary, LostSpanSummary};
+use super::own_time::SelfTimeReport;
 use super::path::CriticalPath;
-use super::shown::{Limit, Overview, SpanLine};
+use super::shown::{ListLimit, SpanSummary, TraceOverview};
 
 /// Report on where a trace spent its time and what failed. A list that exceeds the limit loses its least
 /// important entries.
 #[derive(Debug, Serialize)]
-pub struct Analysis {
+pub struct TraceAnalysis {
     #[serde(flatten)]
-    overview: Overview,
+    overview: TraceOverview,
     critical_path: CriticalPath,
     #[serde(flatten)]
-    failures: Failures,
-    own_time: OwnTime,
-    call_gaps: Vec<GapLine>,
-    lost_spans: Vec<LostSpan>,
-    asynchronous: Vec<Asynchronous>,
-    links: Vec<LinkLine>,
+    failures: FailureReport,
+    own_time: SelfTimeReport,
+    call_gaps: Vec<GapSummary>,
+    lost_spans: Vec<LostSpanSummary>,
+    asynchronous: Vec<AsyncSpan>,
+    links: Vec<LinkSummary>,
     clock_shifts: Vec<ClockShift>,
     /// Roots of the span trees other than the main span's tree.
-    other_roots: Vec<SpanLine>,
+    other_roots: Vec<SpanSummary>,
 }
 
-impl Analysis {
+impl TraceAnalysis {
     /// Builds the report.
     ///
     /// # Errors
     /// [`Error::Internal`] if a stored span is not valid OTLP.
-    pub fn new(reading: &Reading<'_>, limit: &Limit) -> Result<Self, Error> {
-        let others = reading.tree.tops.iter().skip(1).copied().collect();
+    pub fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Result<Self, Error> {
+        let other_roots = analyzer.tree.roots.iter().skip(1).copied().collect();
         Ok(Self {
-            overview: reading.overview(),
-            critical_path: CriticalPath::new(reading, limit),
-            failures: Failures::new(reading, limit)?,
-            own_time: OwnTime::new(reading, limit),
-            call_gaps: gaps(reading, limit),
-            lost_spans: LostSpan::all(reading, limit),
-            asynchronous: Asynchronous::all(reading, limit),
-            links: LinkLine::all(reading, limit),
-            clock_shifts: ClockShift::all(reading, limit),
-            other_roots: limit.of(others).into_iter().map(|root| reading.line(root)).collect(),
+            overview: analyzer.overview(),
+            critical_path: CriticalPath::new(analyzer, limit),
+            failures: FailureReport::new(analyzer, limit)?,
+            own_time: SelfTimeReport::new(analyzer, limit),
+            call_gaps: summarize_gaps(analyzer, limit),
+            lost_spans: LostSpanSummary::collect(analyzer, limit),
+            asynchronous: AsyncSpan::collect(analyzer, limit),
+            links: LinkSummary::collect(analyzer, limit),
+            clock_shifts: ClockShift::collect(analyzer, limit),
+            other_roots: limit
+                .truncate(other_roots)
+                .into_iter()
+                .map(|root| analyzer.summarize_span(root))
+                .collect(),
         })
     }
 }

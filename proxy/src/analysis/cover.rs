@@ -2,7 +2,7 @@
 
 /// A time interval that belongs to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct TimeInterval {
     pub(super) start_ns: i64,
     pub(super) end_ns: i64,
     /// An interval never counts as enclosing another interval of the same group.
@@ -13,32 +13,32 @@ pub(super) struct Stretch {
 type Candidate = (i64, u32, u32);
 
 /// The shortest interval, and the shortest interval in any other group.
-type Best = [Option<Candidate>; 2];
+type ShortestTwo = [Option<Candidate>; 2];
 
-fn offer(best: &mut Best, candidate: Candidate) {
+fn offer_candidate(best: &mut ShortestTwo, candidate: Candidate) {
     let [first, second] = best;
-    let is_less = |than: &Option<Candidate>| than.is_none_or(|than| candidate < than);
-    let is_other = first.is_some_and(|(.., group)| group != candidate.2);
-    if is_less(first) {
-        if is_other {
+    let is_shorter = |current: &Option<Candidate>| current.is_none_or(|current| candidate < current);
+    let is_other_group = first.is_some_and(|(.., group)| group != candidate.2);
+    if is_shorter(first) {
+        if is_other_group {
             *second = *first;
         }
         *first = Some(candidate);
-    } else if is_other && is_less(second) {
+    } else if is_other_group && is_shorter(second) {
         *second = Some(candidate);
     }
 }
 
 /// Finds the shortest intervals that end at or after a given time. This is a Fenwick tree over the end times
 /// in descending order.
-struct Ends {
+struct EndTimeIndex {
     ends: Vec<i64>,
-    tree: Vec<Best>,
+    tree: Vec<ShortestTwo>,
 }
 
-impl Ends {
-    fn new(stretches: &[Stretch]) -> Self {
-        let mut ends: Vec<i64> = stretches.iter().map(|stretch| stretch.end_ns).collect();
+impl EndTimeIndex {
+    fn new(intervals: &[TimeInterval]) -> Self {
+        let mut ends: Vec<i64> = intervals.iter().map(|stretch| stretch.end_ns).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.dedup();
         Self { tree: vec![[None; 2]; ends.len() + 1], ends }
@@ -50,19 +50,19 @@ impl Ends {
     }
 
     fn add(&mut self, end_ns: i64, candidate: Candidate) {
-        let mut at = self.rank(end_ns);
-        while let Some(best) = self.tree.get_mut(at).filter(|_| at > 0) {
-            offer(best, candidate);
-            at += at & at.wrapping_neg();
+        let mut node = self.rank(end_ns);
+        while let Some(best) = self.tree.get_mut(node).filter(|_| node > 0) {
+            offer_candidate(best, candidate);
+            node += node & node.wrapping_neg();
         }
     }
 
     /// Returns the best candidates among the added intervals that end at or after `end_ns`.
-    fn best(&self, end_ns: i64) -> Best {
-        let (mut at, mut best) = (self.rank(end_ns), [None; 2]);
-        while at > 0 {
-            self.tree[at].iter().flatten().for_each(|candidate| offer(&mut best, *candidate));
-            at &= at - 1;
+    fn shortest_candidates(&self, end_ns: i64) -> ShortestTwo {
+        let (mut node, mut best) = (self.rank(end_ns), [None; 2]);
+        while node > 0 {
+            self.tree[node].iter().flatten().for_each(|candidate| offer_candidate(&mut best, *candidate));
+            node &= node - 1;
         }
         best
     }
@@ -70,26 +70,32 @@ impl Ends {
 
 /// For each of `targets`, returns the index of the shortest of `intervals` that encloses it and belongs to
 /// another group.
-pub(super) fn shortest(stretches: &[Stretch], gaps: &[Stretch]) -> Vec<Option<u32>> {
-    let by_start = |of: &[Stretch]| {
-        let mut order: Vec<usize> = (0..of.len()).collect();
-        order.sort_by_key(|at| of[*at].start_ns);
+pub(super) fn find_shortest_enclosing(
+    intervals: &[TimeInterval],
+    targets: &[TimeInterval],
+) -> Vec<Option<u32>> {
+    let by_start = |intervals: &[TimeInterval]| {
+        let mut order: Vec<usize> = (0..intervals.len()).collect();
+        order.sort_by_key(|index| intervals[*index].start_ns);
         order
     };
-    let mut ends = Ends::new(stretches);
-    let mut next = by_start(stretches).into_iter().peekable();
-    let mut found = vec![None; gaps.len()];
-    for gap_at in by_start(gaps) {
-        let gap = gaps[gap_at];
-        while let Some(at) = next.next_if(|at| stretches[*at].start_ns <= gap.start_ns) {
-            let Stretch { start_ns, end_ns, group } = stretches[at];
-            ends.add(end_ns, (end_ns - start_ns, at as u32, group));
+    let mut ends = EndTimeIndex::new(intervals);
+    let mut next = by_start(intervals).into_iter().peekable();
+    let mut enclosing = vec![None; targets.len()];
+    for target_index in by_start(targets) {
+        let target = targets[target_index];
+        while let Some(index) = next.next_if(|index| intervals[*index].start_ns <= target.start_ns) {
+            let TimeInterval { start_ns, end_ns, group } = intervals[index];
+            ends.add(end_ns, (end_ns - start_ns, index as u32, group));
         }
-        let mut others =
-            ends.best(gap.end_ns).into_iter().flatten().filter(|(.., group)| *group != gap.group);
-        found[gap_at] = others.next().map(|(_, at, _)| at);
+        let mut others = ends
+            .shortest_candidates(target.end_ns)
+            .into_iter()
+            .flatten()
+            .filter(|(.., group)| *group != target.group);
+        enclosing[target_index] = others.next().map(|(_, index, _)| index);
     }
-    found
+    enclosing
 }
 
 #[cfg(test)]
@@ -98,27 +104,27 @@ mod tests {
 
     use super::*;
 
-    fn stretches() -> impl Strategy<Value = Vec<Stretch>> {
-        let one = (0..20i64, 0..20i64, 0..4u32).prop_map(|(start_ns, length, group)| Stretch {
+    fn intervals() -> impl Strategy<Value = Vec<TimeInterval>> {
+        let interval = (0..20i64, 0..20i64, 0..4u32).prop_map(|(start_ns, length, group)| TimeInterval {
             start_ns,
             end_ns: start_ns + length,
             group,
         });
-        proptest::collection::vec(one, 0..40)
+        proptest::collection::vec(interval, 0..40)
     }
 
     proptest! {
         #[test]
-        fn the_shortest_is_found_as_by_looking_at_all((all, gaps) in (stretches(), stretches())) {
-            let by_looking = |gap: &Stretch| {
-                let covers = |of: &&(usize, &Stretch)| {
-                    of.1.start_ns <= gap.start_ns && of.1.end_ns >= gap.end_ns && of.1.group != gap.group
+        fn matches_brute_force_search((all, targets) in (intervals(), intervals())) {
+            let brute_force = |target: &TimeInterval| {
+                let covers = |of: &&(usize, &TimeInterval)| {
+                    of.1.start_ns <= target.start_ns && of.1.end_ns >= target.end_ns && of.1.group != target.group
                 };
                 let shortest = all.iter().enumerate().filter(|of| covers(&of));
-                shortest.min_by_key(|(at, of)| (of.end_ns - of.start_ns, *at)).map(|(at, _)| at as u32)
+                shortest.min_by_key(|(index, of)| (of.end_ns - of.start_ns, *index)).map(|(index, _)| index as u32)
             };
-            let expected: Vec<_> = gaps.iter().map(by_looking).collect();
-            prop_assert_eq!(shortest(&all, &gaps), expected);
+            let expected: Vec<_> = targets.iter().map(brute_force).collect();
+            prop_assert_eq!(find_shortest_enclosing(&all, &targets), expected);
         }
     }
 }

@@ -3,15 +3,15 @@
 
 use serde::Serialize;
 
-use super::Reading;
-use super::calls::{Gap, calls, merged};
-use super::shown::{Limit, Shown};
+use super::TraceAnalyzer;
+use super::calls::{CallGap, collect_calls, group_calls};
+use super::shown::{ListLimit, SharedStr};
 
 /// The gaps of all calls between two services.
 #[derive(Debug, Serialize)]
-pub(super) struct GapLine {
-    from: Shown,
-    to: Shown,
+pub(super) struct GapSummary {
+    from: SharedStr,
+    to: SharedStr,
     /// `request` or `message`.
     kind: &'static str,
     calls: u64,
@@ -30,19 +30,22 @@ struct LongestGap {
 }
 
 /// Returns the gaps per pair of services and call kind, sorted by total time, highest first.
-pub(super) fn gaps(reading: &Reading<'_>, limit: &Limit) -> Vec<GapLine> {
-    let rows =
-        merged(&calls(reading), |call| (call.from, call.to, call.way), |call| call.gap.map(Gap::total_ns));
-    let line = |row: super::calls::Merged| {
-        let Gap { before_ns, after_ns } = row.longest.gap.unwrap_or_default();
-        GapLine {
-            from: reading.texts.get(row.longest.from),
-            to: reading.texts.get(row.longest.to),
-            kind: row.longest.way.name(),
-            calls: row.calls,
-            total_ns: row.total_ns,
-            longest: LongestGap { span_id: reading.id(row.longest.span), before_ns, after_ns },
+pub(super) fn summarize_gaps(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Vec<GapSummary> {
+    let groups = group_calls(
+        &collect_calls(analyzer),
+        |call| (call.from, call.to, call.kind),
+        |call| call.gap.map(CallGap::total_ns),
+    );
+    let summarize = |group: super::calls::CallGroup| {
+        let CallGap { before_ns, after_ns } = group.longest.gap.unwrap_or_default();
+        GapSummary {
+            from: analyzer.strings.get(group.longest.from),
+            to: analyzer.strings.get(group.longest.to),
+            kind: group.longest.kind.name(),
+            calls: group.calls,
+            total_ns: group.total_ns,
+            longest: LongestGap { span_id: analyzer.span_id_hex(group.longest.span), before_ns, after_ns },
         }
     };
-    limit.of(rows).into_iter().map(line).collect()
+    limit.truncate(groups).into_iter().map(summarize).collect()
 }

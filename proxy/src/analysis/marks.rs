@@ -6,100 +6,102 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use serde::Serialize;
 
-use super::Reading;
-use super::shown::{Limit, Shown, SpanLine};
-use super::spans::Text;
-use super::waits::Bond;
+use super::TraceAnalyzer;
+use super::shown::{ListLimit, SharedStr, SpanSummary};
+use super::spans::StringId;
+use super::waits::ParentRelation;
 
 /// A span that never arrived, with the time range that its children cover.
 #[derive(Debug, Serialize)]
-pub(super) struct LostSpan {
+pub(super) struct LostSpanSummary {
     #[serde(flatten)]
-    span: SpanLine,
+    span: SpanSummary,
     children: usize,
     /// The parent that the analysis guessed from the span's time range.
     #[serde(skip_serializing_if = "Option::is_none")]
     assumed_parent_id: Option<String>,
 }
 
-impl LostSpan {
+impl LostSpanSummary {
     /// Returns the lost spans, longest first.
-    pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
-        let lost = longest_first(reading, |at| reading.spans[at as usize].is_lost);
-        let line = |at: u32| Self {
-            span: reading.line(at),
-            children: reading
+    pub(super) fn collect(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Vec<Self> {
+        let lost = select_longest_first(analyzer, |index| analyzer.spans[index as usize].is_lost);
+        let summarize = |index: u32| Self {
+            span: analyzer.summarize_span(index),
+            children: analyzer
                 .tree
-                .children(at)
+                .children(index)
                 .iter()
-                .filter(|child| !reading.spans[**child as usize].is_lost)
+                .filter(|child| !analyzer.spans[**child as usize].is_lost)
                 .count(),
-            assumed_parent_id: reading.tree.parent(at).map(|parent| reading.id(parent)),
+            assumed_parent_id: analyzer.tree.parent(index).map(|parent| analyzer.span_id_hex(parent)),
         };
-        limit.of(lost).into_iter().map(line).collect()
+        limit.truncate(lost).into_iter().map(summarize).collect()
     }
 }
 
 /// A span that its parent did not wait for, or stopped waiting for before it ended.
 #[derive(Debug, Serialize)]
-pub(super) struct Asynchronous {
+pub(super) struct AsyncSpan {
     #[serde(flatten)]
-    span: SpanLine,
+    span: SpanSummary,
     parent_id: String,
     why: &'static str,
 }
 
-impl Asynchronous {
+impl AsyncSpan {
     /// Returns the asynchronous spans, longest first.
-    pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
-        let why = |at: u32| match reading.bonds[at as usize] {
-            Bond::Message => Some("message"),
-            Bond::Outlives => Some("outlives its parent"),
-            Bond::GivenUp => Some("outlives its client"),
-            Bond::Waited | Bond::Top => None,
+    pub(super) fn collect(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Vec<Self> {
+        let reason = |index: u32| match analyzer.relations[index as usize] {
+            ParentRelation::Message => Some("message"),
+            ParentRelation::Outlives => Some("outlives its parent"),
+            ParentRelation::Abandoned => Some("outlives its client"),
+            ParentRelation::Awaited | ParentRelation::Root => None,
         };
-        let found = longest_first(reading, |at| !reading.spans[at as usize].is_lost && why(at).is_some());
-        let line = |at: u32| {
-            let parent_id = reading.id(reading.tree.parent(at)?);
-            Some(Self { span: reading.line(at), parent_id, why: why(at)? })
+        let spans = select_longest_first(analyzer, |index| {
+            !analyzer.spans[index as usize].is_lost && reason(index).is_some()
+        });
+        let summarize = |index: u32| {
+            let parent_id = analyzer.span_id_hex(analyzer.tree.parent(index)?);
+            Some(Self { span: analyzer.summarize_span(index), parent_id, why: reason(index)? })
         };
-        limit.of(found).into_iter().filter_map(line).collect()
+        limit.truncate(spans).into_iter().filter_map(summarize).collect()
     }
 }
 
-fn longest_first(reading: &Reading<'_>, is_meant: impl Fn(u32) -> bool) -> Vec<u32> {
-    let mut found: Vec<u32> = (0..reading.spans.len() as u32).filter(|at| is_meant(*at)).collect();
-    found.sort_by_key(|at| Reverse(reading.spans[*at as usize].duration_ns()));
-    found
+fn select_longest_first(analyzer: &TraceAnalyzer<'_>, is_selected: impl Fn(u32) -> bool) -> Vec<u32> {
+    let mut spans: Vec<u32> = (0..analyzer.spans.len() as u32).filter(|index| is_selected(*index)).collect();
+    spans.sort_by_key(|index| Reverse(analyzer.spans[*index as usize].duration_ns()));
+    spans
 }
 
 /// A link to another trace.
 #[derive(Debug, Serialize)]
-pub(super) struct LinkLine {
+pub(super) struct LinkSummary {
     #[serde(flatten)]
-    span: SpanLine,
+    span: SpanSummary,
     linked_trace_id: String,
     linked_span_id: String,
 }
 
-impl LinkLine {
+impl LinkSummary {
     /// Returns the links in span order.
-    pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
-        let links = limit.of(reading.links.iter().collect());
-        let line = |link: &super::spans::Link| Self {
-            span: reading.line(link.span),
+    pub(super) fn collect(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Vec<Self> {
+        let links = limit.truncate(analyzer.links.iter().collect());
+        let summarize = |link: &super::spans::TraceLink| Self {
+            span: analyzer.summarize_span(link.span),
             linked_trace_id: hex::encode(&link.trace_id),
             linked_span_id: hex::encode(&link.span_id),
         };
-        links.into_iter().map(line).collect()
+        links.into_iter().map(summarize).collect()
     }
 }
 
 /// Clock skew between two services, detected from the calls between them.
 #[derive(Debug, Serialize)]
 pub(super) struct ClockShift {
-    from: Shown,
-    to: Shown,
+    from: SharedStr,
+    to: SharedStr,
     /// Number of callee spans that were shifted.
     spans: u64,
     /// The shift with the largest magnitude.
@@ -108,28 +110,28 @@ pub(super) struct ClockShift {
 
 impl ClockShift {
     /// Returns the pairs of services with clock skew, largest shift first.
-    pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
-        let mut shifts: HashMap<(Text, Text), (u64, i64), RandomState> = HashMap::default();
-        for (at, span) in (0..).zip(&reading.spans).filter(|(_, span)| span.shifted_ns != 0) {
-            let Some(parent) = reading.tree.parent(at) else { continue };
-            let parent = &reading.spans[parent as usize];
+    pub(super) fn collect(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Vec<Self> {
+        let mut shifts: HashMap<(StringId, StringId), (u64, i64), RandomState> = HashMap::default();
+        for (index, span) in (0..).zip(&analyzer.spans).filter(|(_, span)| span.shifted_ns != 0) {
+            let Some(parent) = analyzer.tree.parent(index) else { continue };
+            let parent = &analyzer.spans[parent as usize];
             if parent.is_lost || !span.is_called_by(parent) || span.is_on_same_host(parent) {
                 continue;
             }
-            let (spans, most_ns) = shifts.entry((parent.service, span.service)).or_default();
+            let (spans, max_shift_ns) = shifts.entry((parent.service, span.service)).or_default();
             *spans += 1;
-            if span.shifted_ns.abs() > most_ns.abs() {
-                *most_ns = span.shifted_ns;
+            if span.shifted_ns.abs() > max_shift_ns.abs() {
+                *max_shift_ns = span.shifted_ns;
             }
         }
         let mut shifts: Vec<_> = shifts.into_iter().collect();
-        shifts.sort_by_key(|(services, (_, most_ns))| (Reverse(most_ns.abs()), *services));
-        let line = |((from, to), (spans, shifted_ns))| Self {
-            from: reading.texts.get(from),
-            to: reading.texts.get(to),
+        shifts.sort_by_key(|(services, (_, max_shift_ns))| (Reverse(max_shift_ns.abs()), *services));
+        let summarize = |((from, to), (spans, shifted_ns))| Self {
+            from: analyzer.strings.get(from),
+            to: analyzer.strings.get(to),
             spans,
             shifted_ns,
         };
-        limit.of(shifts).into_iter().map(line).collect()
+        limit.truncate(shifts).into_iter().map(summarize).collect()
     }
 }

@@ -5,12 +5,12 @@ use serde::Serialize;
 use tricord_model::SpanRecord;
 use tricord_proxy_engine::Error;
 
-use super::spans::{shortened, text};
+use super::spans::{string_attribute, truncate_string};
 use crate::stored_spans::decode;
 
 /// The error details that a span recorded. Absent details are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Message {
+pub(super) struct SpanErrorMessage {
     /// The span's status message.
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
@@ -19,12 +19,12 @@ pub(super) struct Message {
     error_type: String,
     /// The last exception event of the span.
     #[serde(skip_serializing_if = "Option::is_none")]
-    exception: Option<Exception>,
+    exception: Option<RecordedException>,
 }
 
 /// An exception event. The stack trace is omitted; users can find it in the span.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Exception {
+pub(super) struct RecordedException {
     /// `exception.type`
     #[serde(rename = "type")]
     kind: String,
@@ -32,21 +32,22 @@ pub(super) struct Exception {
     message: String,
 }
 
-impl Message {
+impl SpanErrorMessage {
     /// Decodes the error details of a stored span.
     ///
     /// # Errors
     /// [`Error::Internal`] if the span is not valid OTLP.
-    pub(super) fn of(record: &SpanRecord) -> Result<Self, Error> {
+    pub(super) fn from_record(record: &SpanRecord) -> Result<Self, Error> {
         let span = decode::<Span>(&record.span)?;
-        let own = |text: &str| shortened(text).to_owned();
-        let exception = span.events.iter().rfind(|event| event.name == "exception").map(|event| Exception {
-            kind: own(text(&event.attributes, "exception.type")),
-            message: own(text(&event.attributes, "exception.message")),
-        });
+        let to_truncated = |text: &str| truncate_string(text).to_owned();
+        let exception =
+            span.events.iter().rfind(|event| event.name == "exception").map(|event| RecordedException {
+                kind: to_truncated(string_attribute(&event.attributes, "exception.type")),
+                message: to_truncated(string_attribute(&event.attributes, "exception.message")),
+            });
         Ok(Self {
-            message: own(span.status.as_ref().map_or("", |status| &status.message)),
-            error_type: own(text(&span.attributes, "error.type")),
+            message: to_truncated(span.status.as_ref().map_or("", |status| &status.message)),
+            error_type: to_truncated(string_attribute(&span.attributes, "error.type")),
             exception,
         })
     }

@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 use serde::Serialize;
 
-use super::shown::{Limit, Shown, SpanLine, is_empty, is_false};
-use super::spans::Text;
-use super::waits::is_slight;
-use super::{Own, Reading};
+use super::shown::{ListLimit, SharedStr, SpanSummary, is_empty, is_false};
+use super::spans::StringId;
+use super::waits::is_negligible_overlap;
+use super::{SelfTimeOwner, TraceAnalyzer};
 
 /// A span on the critical path, with the self time that it contributes to the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct PathStep {
     pub(super) span: u32,
     /// Number of ancestors of the span.
     pub(super) depth: u32,
@@ -24,7 +24,7 @@ pub(super) struct Step {
 
 /// The part of a span's time range that is on the critical path.
 #[derive(Clone, Copy)]
-struct Part {
+struct PathSegment {
     span: u32,
     depth: u32,
     from_ns: i64,
@@ -33,46 +33,50 @@ struct Part {
 
 /// Returns the critical path, parents before children. The self times of the steps add up to the duration of
 /// the main span.
-pub(super) fn critical_path(reading: &Reading<'_>) -> Vec<Step> {
-    let main = reading.tree.tops.first().map(|main| {
-        let span = &reading.spans[*main as usize];
-        Part { span: *main, depth: 0, from_ns: span.start_ns, until_ns: span.end_ns }
+pub(super) fn find_critical_path(analyzer: &TraceAnalyzer<'_>) -> Vec<PathStep> {
+    let main = analyzer.tree.roots.first().map(|main| {
+        let span = &analyzer.spans[*main as usize];
+        PathSegment { span: *main, depth: 0, from_ns: span.start_ns, until_ns: span.end_ns }
     });
-    let (mut steps, mut parts) = (Vec::new(), Vec::from_iter(main));
-    while let Some(part) = parts.pop() {
-        let self_ns = go_through(reading, part, &mut parts);
-        steps.push(Step { span: part.span, depth: part.depth, self_ns });
+    let (mut steps, mut pending) = (Vec::new(), Vec::from_iter(main));
+    while let Some(segment) = pending.pop() {
+        let self_ns = push_child_segments(analyzer, segment, &mut pending);
+        steps.push(PathStep { span: segment.span, depth: segment.depth, self_ns });
     }
     steps
 }
 
 /// Pushes the parts of `segment` that were spent waiting for children onto `pending`, and returns the
 /// remaining self time.
-fn go_through(reading: &Reading<'_>, part: Part, parts: &mut Vec<Part>) -> i64 {
-    let mut children: Vec<u32> = reading.waited_for(part.span).collect();
+fn push_child_segments(
+    analyzer: &TraceAnalyzer<'_>,
+    segment: PathSegment,
+    pending: &mut Vec<PathSegment>,
+) -> i64 {
+    let mut children: Vec<u32> = analyzer.awaited_children(segment.span).collect();
     // Among children that end at the same time, the longest is on the path.
     children.sort_by_key(|child| {
-        let child = &reading.spans[*child as usize];
+        let child = &analyzer.spans[*child as usize];
         (Reverse(child.end_ns), child.start_ns)
     });
-    let (mut at_ns, mut self_ns) = (part.until_ns, 0);
+    let (mut cursor_ns, mut self_ns) = (segment.until_ns, 0);
     for child in children {
-        let span = &reading.spans[child as usize];
+        let span = &analyzer.spans[child as usize];
         // A child that outlives the segment counts only until the segment ends.
-        let end_ns = span.end_ns.min(part.until_ns);
-        if end_ns <= part.from_ns {
+        let end_ns = span.end_ns.min(segment.until_ns);
+        if end_ns <= segment.from_ns {
             break;
         }
         // Skip a child that ran concurrently with the next span on the path: it did not delay the parent.
-        let (until_ns, from_ns) = (end_ns.min(at_ns), span.start_ns.max(part.from_ns));
-        if !is_slight(end_ns - at_ns, span.duration_ns()) || from_ns >= until_ns {
+        let (until_ns, from_ns) = (end_ns.min(cursor_ns), span.start_ns.max(segment.from_ns));
+        if !is_negligible_overlap(end_ns - cursor_ns, span.duration_ns()) || from_ns >= until_ns {
             continue;
         }
-        self_ns += at_ns - until_ns;
-        parts.push(Part { span: child, depth: part.depth + 1, from_ns, until_ns });
-        at_ns = from_ns;
+        self_ns += cursor_ns - until_ns;
+        pending.push(PathSegment { span: child, depth: segment.depth + 1, from_ns, until_ns });
+        cursor_ns = from_ns;
     }
-    self_ns + at_ns - part.from_ns
+    self_ns + cursor_ns - segment.from_ns
 }
 
 /// The `critical_path` field of the response.
@@ -82,16 +86,16 @@ pub(super) struct CriticalPath {
     duration_ns: i64,
     /// The spans on the path, in tree order. If they exceed the limit, the spans with the most self time are
     /// kept.
-    steps: Vec<StepLine>,
+    steps: Vec<PathStepSummary>,
     /// Self time on the path by operation, highest first.
-    operations: Vec<Operation>,
+    operations: Vec<OperationTime>,
 }
 
 #[derive(Debug, Serialize)]
-struct StepLine {
+struct PathStepSummary {
     depth: u32,
     #[serde(flatten)]
-    span: SpanLine,
+    span: SpanSummary,
     self_ns: i64,
     /// Whether the self time was spent in transit between a client and its server.
     #[serde(skip_serializing_if = "is_false")]
@@ -99,48 +103,48 @@ struct StepLine {
 }
 
 #[derive(Debug, Serialize)]
-struct Operation {
+struct OperationTime {
     #[serde(skip_serializing_if = "is_empty")]
-    service: Shown,
+    service: SharedStr,
     #[serde(skip_serializing_if = "is_empty")]
-    name: Shown,
+    name: SharedStr,
     spans: u64,
     self_ns: i64,
 }
 
 impl CriticalPath {
-    pub(super) fn new(reading: &Reading<'_>, limit: &Limit) -> Self {
-        let steps = critical_path(reading);
+    pub(super) fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Self {
+        let steps = find_critical_path(analyzer);
         let duration_ns = steps.iter().map(|step| step.self_ns).sum();
-        let mut operations: HashMap<(Text, Text), (u64, i64), RandomState> = HashMap::default();
+        let mut operations: HashMap<(StringId, StringId), (u64, i64), RandomState> = HashMap::default();
         for step in steps.iter().filter(|step| step.self_ns > 0) {
-            let span = &reading.spans[step.span as usize];
+            let span = &analyzer.spans[step.span as usize];
             let (spans, self_ns) = operations.entry((span.service, span.name)).or_default();
             *spans += 1;
             *self_ns += step.self_ns;
         }
         let mut operations: Vec<_> = operations.into_iter().collect();
         operations.sort_by_key(|(names, (_, self_ns))| (Reverse(*self_ns), *names));
-        let operation = |((service, name), (spans, self_ns))| Operation {
-            service: reading.texts.get(service),
-            name: reading.texts.get(name),
+        let operation = |((service, name), (spans, self_ns))| OperationTime {
+            service: analyzer.strings.get(service),
+            name: analyzer.strings.get(name),
             spans,
             self_ns,
         };
-        let mut steps: Vec<(usize, Step)> = steps.into_iter().enumerate().collect();
+        let mut steps: Vec<(usize, PathStep)> = steps.into_iter().enumerate().collect();
         steps.sort_by_key(|(_, step)| Reverse(step.self_ns));
-        let mut steps = limit.of(steps);
-        steps.sort_by_key(|(place, _)| *place);
-        let step = |(_, step): (usize, Step)| StepLine {
+        let mut steps = limit.truncate(steps);
+        steps.sort_by_key(|(position, _)| *position);
+        let step = |(_, step): (usize, PathStep)| PathStepSummary {
             depth: step.depth,
-            span: reading.line(step.span),
+            span: analyzer.summarize_span(step.span),
             self_ns: step.self_ns,
-            gap: reading.owner(step.span) == Own::Gap,
+            gap: analyzer.self_time_owner(step.span) == SelfTimeOwner::Gap,
         };
         Self {
             duration_ns,
             steps: steps.into_iter().map(step).collect(),
-            operations: limit.of(operations).into_iter().map(operation).collect(),
+            operations: limit.truncate(operations).into_iter().map(operation).collect(),
         }
     }
 }

@@ -7,37 +7,37 @@ use std::sync::Arc;
 use foldhash::fast::RandomState;
 use serde::Serialize;
 
-use super::Reading;
-use super::spans::{Span, Text};
+use super::TraceAnalyzer;
+use super::spans::{AnalyzedSpan, StringId};
 
 /// An interned string that many spans may share.
-pub(super) type Shown = Arc<str>;
+pub(super) type SharedStr = Arc<str>;
 
 /// The maximum number of entries per list. Also records whether any list was truncated.
 #[derive(Debug)]
-pub struct Limit {
-    most: usize,
-    has_cut: Cell<bool>,
+pub struct ListLimit {
+    max_entries: usize,
+    has_truncated: Cell<bool>,
 }
 
-impl Limit {
+impl ListLimit {
     /// Creates a limit of `max_entries` entries per list.
     #[must_use]
-    pub fn new(most: usize) -> Self {
-        Self { most, has_cut: Cell::new(false) }
+    pub fn new(max_entries: usize) -> Self {
+        Self { max_entries, has_truncated: Cell::new(false) }
     }
 
     /// Returns whether any list exceeded the limit.
     #[must_use]
-    pub fn has_cut(&self) -> bool {
-        self.has_cut.get()
+    pub fn has_truncated(&self) -> bool {
+        self.has_truncated.get()
     }
 
     /// Returns the first `max_entries` items, and records if any were dropped.
-    pub(super) fn of<T>(&self, mut items: Vec<T>) -> Vec<T> {
-        if items.len() > self.most {
-            self.has_cut.set(true);
-            items.truncate(self.most);
+    pub(super) fn truncate<T>(&self, mut items: Vec<T>) -> Vec<T> {
+        if items.len() > self.max_entries {
+            self.has_truncated.set(true);
+            items.truncate(self.max_entries);
         }
         items
     }
@@ -45,7 +45,7 @@ impl Limit {
 
 /// Totals for the entire trace.
 #[derive(Debug, Serialize)]
-pub(super) struct Overview {
+pub(super) struct TraceOverview {
     trace_id: String,
     /// Start time in RFC 3339 format.
     start: String,
@@ -55,22 +55,22 @@ pub(super) struct Overview {
     errors: usize,
     services: usize,
     /// The main span: the root, or its substitute if the trace has none.
-    root: Option<SpanLine>,
+    root: Option<SpanSummary>,
 }
 
 /// A span as it appears in a report.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct SpanLine {
+pub(super) struct SpanSummary {
     span_id: String,
     #[serde(skip_serializing_if = "is_empty")]
-    service: Shown,
+    service: SharedStr,
     #[serde(skip_serializing_if = "is_empty")]
-    name: Shown,
+    name: SharedStr,
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
     /// The called system, according to the span's attributes.
     #[serde(skip_serializing_if = "is_empty")]
-    peer: Shown,
+    peer: SharedStr,
     /// Start time relative to the start of the trace.
     offset_ns: i64,
     duration_ns: i64,
@@ -82,7 +82,7 @@ pub(super) struct SpanLine {
     lost: bool,
 }
 
-pub(super) fn is_empty(text: &Shown) -> bool {
+pub(super) fn is_empty(text: &SharedStr) -> bool {
     text.is_empty()
 }
 
@@ -90,34 +90,34 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-pub(super) fn is_false(truth: &bool) -> bool {
-    !truth
+pub(super) fn is_false(value: &bool) -> bool {
+    !value
 }
 
-impl Reading<'_> {
-    pub(super) fn overview(&self) -> Overview {
+impl TraceAnalyzer<'_> {
+    pub(super) fn overview(&self) -> TraceOverview {
         let stored = &self.spans[..self.records.len()];
-        let services: HashSet<Text, RandomState> = stored.iter().map(|span| span.service).collect();
+        let services: HashSet<StringId, RandomState> = stored.iter().map(|span| span.service).collect();
         let start_ns = i128::from(self.epoch_ns) + i128::from(self.start_ns);
-        Overview {
+        TraceOverview {
             trace_id: self.records.first().map(|record| record.trace_id.to_string()).unwrap_or_default(),
             start: format!("{:.9}", jiff::Timestamp::from_nanosecond(start_ns).unwrap_or_default()),
             duration_ns: self.spans.iter().map(|span| span.end_ns).max().unwrap_or(0) - self.start_ns,
             spans: stored.len(),
             errors: stored.iter().filter(|span| span.is_failed()).count(),
             services: services.len(),
-            root: self.tree.tops.first().map(|root| self.line(*root)),
+            root: self.tree.roots.first().map(|root| self.summarize_span(*root)),
         }
     }
 
-    pub(super) fn line(&self, at: u32) -> SpanLine {
-        let span: &Span = &self.spans[at as usize];
-        SpanLine {
+    pub(super) fn summarize_span(&self, index: u32) -> SpanSummary {
+        let span: &AnalyzedSpan = &self.spans[index as usize];
+        SpanSummary {
             span_id: hex::encode(span.id),
-            service: self.texts.get(span.service),
-            name: self.texts.get(span.name),
+            service: self.strings.get(span.service),
+            name: self.strings.get(span.name),
             kind: (!span.is_lost).then_some(span.kind.name()),
-            peer: self.texts.get(span.peer),
+            peer: self.strings.get(span.peer),
             offset_ns: span.start_ns - self.start_ns,
             duration_ns: span.duration_ns(),
             shifted_ns: span.shifted_ns,

@@ -10,23 +10,23 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use tricord_model::SpanRecord;
-use tricord_model::protobuf::{self, Fields};
+use tricord_model::protobuf::{self, ProtoFields};
 use tricord_proxy_engine::Error;
-use tricord_traceql::spans::{Head, SERVICE_NAME};
+use tricord_traceql::spans::{SERVICE_NAME, SpanHeader};
 use tricord_traceql::value::{Kind, Status};
 
 use crate::stored_spans::decode;
 
 /// Longer strings are truncated in reports. Users can fetch the trace for the full value.
-const MAX_TEXT_BYTES: usize = 1000;
+const MAX_STRING_BYTES: usize = 1000;
 /// Maximum time offset from the earliest span, about 36 years. The limit allows adding a few offsets without
 /// overflow.
-const MAX_NS: u64 = 1 << 60;
+const MAX_OFFSET_NS: u64 = 1 << 60;
 
 /// The fields of a stored span that the analysis needs. Decoding attributes would dominate the run time, so
 /// they are read separately, and only for client and producer spans.
 #[derive(Default)]
-struct Stored<'a> {
+struct SpanFields<'a> {
     parent: &'a [u8],
     name: &'a str,
     kind: u64,
@@ -34,25 +34,25 @@ struct Stored<'a> {
     status: u64,
 }
 
-impl<'a> Stored<'a> {
-    fn read(span: &'a [u8]) -> Self {
-        let mut stored = Self::default();
-        for (number, wire) in Fields(span) {
+impl<'a> SpanFields<'a> {
+    fn decode(span: &'a [u8]) -> Self {
+        let mut fields = Self::default();
+        for (number, wire) in ProtoFields(span) {
             match number {
-                4 => stored.parent = wire.bytes(),
-                5 => stored.name = std::str::from_utf8(wire.bytes()).unwrap_or_default(),
-                6 => stored.kind = wire.number(),
-                13 => stored.links.push(wire.bytes()),
-                15 => stored.status = protobuf::number(wire.bytes(), 3),
+                4 => fields.parent = wire.bytes(),
+                5 => fields.name = std::str::from_utf8(wire.bytes()).unwrap_or_default(),
+                6 => fields.kind = wire.number(),
+                13 => fields.links.push(wire.bytes()),
+                15 => fields.status = protobuf::number(wire.bytes(), 3),
                 _ => {}
             }
         }
-        stored
+        fields
     }
 }
 
 /// Span attributes that name the called system, in order of preference.
-const PEERS: [&str; 11] = [
+const PEER_ATTRIBUTES: [&str; 11] = [
     "peer.service",
     "server.address",
     "net.peer.name",
@@ -70,36 +70,36 @@ const PEERS: [&str; 11] = [
 const HOST_ATTRIBUTES: [&str; 3] = ["k8s.node.name", "host.id", "host.name"];
 
 /// Returns the machine that a resource runs on, or an empty string if it is unknown.
-fn host(resource: &Resource) -> &str {
-    let mut names = HOST_ATTRIBUTES.iter().map(|key| text(&resource.attributes, key));
+fn host_name(resource: &Resource) -> &str {
+    let mut names = HOST_ATTRIBUTES.iter().map(|key| string_attribute(&resource.attributes, key));
     names.find(|name| !matches!(*name, "" | "localhost")).unwrap_or_default()
 }
 
 /// Returns the name of the called system from an encoded span's attributes, or an empty string if there is
 /// none.
-fn peer(span: &[u8]) -> &str {
+fn peer_name(span: &[u8]) -> &str {
     let names = protobuf::messages(span, 9).filter_map(|attribute| {
         let key = protobuf::text(attribute, 1);
-        let place = PEERS.iter().position(|known| *known == key)?;
+        let priority = PEER_ATTRIBUTES.iter().position(|known| *known == key)?;
         let name = protobuf::text(protobuf::bytes(attribute, 2), 1);
-        (!name.is_empty()).then_some((place, name))
+        (!name.is_empty()).then_some((priority, name))
     });
-    names.min_by_key(|(place, _)| *place).map_or("", |(_, name)| name)
+    names.min_by_key(|(priority, _)| *priority).map_or("", |(_, name)| name)
 }
 
 /// A stored span, or the placeholder for a lost span.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(super) struct AnalyzedSpan {
     pub(super) id: [u8; 8],
-    pub(super) service: Text,
+    pub(super) service: StringId,
     /// The service whose clock recorded the times: the span's service, or for a lost span the service of its
     /// first child.
-    pub(super) clock: Text,
+    pub(super) clock: StringId,
     /// The machine that recorded the span; empty if unknown.
-    host: Text,
-    pub(super) name: Text,
+    host: StringId,
+    pub(super) name: StringId,
     /// The called system, according to the span's attributes.
-    pub(super) peer: Text,
+    pub(super) peer: StringId,
     pub(super) kind: Kind,
     pub(super) status: Status,
     /// Whether this is a placeholder for a span that never arrived. Its time range is then the range that its
@@ -111,16 +111,16 @@ pub(super) struct Span {
     pub(super) shifted_ns: i64,
 }
 
-impl Span {
+impl AnalyzedSpan {
     /// Creates the placeholder for the lost parent of `child`.
-    pub(super) fn lost(id: [u8; 8], child: &Self) -> Self {
+    pub(super) fn new_lost(id: [u8; 8], child: &Self) -> Self {
         Self {
             id,
-            service: Text::default(),
+            service: StringId::default(),
             clock: child.clock,
-            host: Text::default(),
-            name: Text::default(),
-            peer: Text::default(),
+            host: StringId::default(),
+            name: StringId::default(),
+            peer: StringId::default(),
             kind: Kind::Unspecified,
             status: Status::Unset,
             is_lost: true,
@@ -131,7 +131,7 @@ impl Span {
     }
 
     /// Returns a copy with `by_ns` added to its times.
-    pub(super) fn moved(&self, by_ns: i64) -> Self {
+    pub(super) fn shifted_by(&self, by_ns: i64) -> Self {
         let (start_ns, end_ns) = (self.start_ns + by_ns, self.end_ns + by_ns);
         Self { start_ns, end_ns, shifted_ns: self.shifted_ns + by_ns, ..*self }
     }
@@ -156,20 +156,20 @@ impl Span {
 
     /// Returns whether both spans are known to come from one machine, and therefore from one clock.
     pub(super) fn is_on_same_host(&self, other: &Self) -> bool {
-        self.host != Text::default() && self.host == other.host
+        self.host != StringId::default() && self.host == other.host
     }
 
     /// Returns whether the span ran in a different process than `parent`, with a network or queue between
     /// them. Service names are compared only if both are known, which may not be the case for lost spans.
     pub(super) fn is_called_by(&self, parent: &Self) -> bool {
-        let is_known = |span: &Self| !span.is_lost || span.service != Text::default();
+        let is_known = |span: &Self| !span.is_lost || span.service != StringId::default();
         self.is_entry() || (self.service != parent.service && is_known(self) && is_known(parent))
     }
 }
 
 /// A link from a span to another trace.
 #[derive(Clone, Debug)]
-pub(super) struct Link {
+pub(super) struct TraceLink {
     pub(super) span: u32,
     pub(super) trace_id: Bytes,
     pub(super) span_id: Bytes,
@@ -177,42 +177,42 @@ pub(super) struct Link {
 
 /// The ID of a string in a [`StringInterner`]. The default ID is the empty string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Text(u32);
+pub(super) struct StringId(u32);
 
 /// Stores each distinct string once.
 #[derive(Debug)]
-pub(super) struct Texts {
-    places: HashMap<Arc<str>, Text, RandomState>,
-    all: Vec<Arc<str>>,
+pub(super) struct StringInterner {
+    ids: HashMap<Arc<str>, StringId, RandomState>,
+    strings: Vec<Arc<str>>,
 }
 
-impl Texts {
+impl StringInterner {
     fn new() -> Self {
-        let mut texts = Self { places: HashMap::default(), all: Vec::new() };
-        texts.place("");
-        texts
+        let mut interner = Self { ids: HashMap::default(), strings: Vec::new() };
+        interner.intern("");
+        interner
     }
 
     /// Returns the ID of `text`, adding it if it is new. Long strings are truncated first.
-    pub(super) fn place(&mut self, text: &str) -> Text {
-        let text = shortened(text);
-        if let Some(place) = self.places.get(text) {
-            return *place;
+    pub(super) fn intern(&mut self, text: &str) -> StringId {
+        let text = truncate_string(text);
+        if let Some(id) = self.ids.get(text) {
+            return *id;
         }
-        let (text, place) = (Arc::<str>::from(text), Text(self.all.len() as u32));
-        self.all.push(text.clone());
-        self.places.insert(text, place);
-        place
+        let (text, id) = (Arc::<str>::from(text), StringId(self.strings.len() as u32));
+        self.strings.push(text.clone());
+        self.ids.insert(text, id);
+        id
     }
 
-    pub(super) fn get(&self, place: Text) -> Arc<str> {
-        self.all.get(place.0 as usize).cloned().unwrap_or_default()
+    pub(super) fn get(&self, id: StringId) -> Arc<str> {
+        self.strings.get(id.0 as usize).cloned().unwrap_or_default()
     }
 }
 
 /// Truncates `text` to at most [`MAX_STRING_BYTES`], at a character boundary.
-pub(super) fn shortened(text: &str) -> &str {
-    let mut end = text.len().min(MAX_TEXT_BYTES);
+pub(super) fn truncate_string(text: &str) -> &str {
+    let mut end = text.len().min(MAX_STRING_BYTES);
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -220,9 +220,9 @@ pub(super) fn shortened(text: &str) -> &str {
 }
 
 /// Returns the value of a string attribute, or an empty string if it is absent or has another type.
-pub(super) fn text<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
-    let mut named = attributes.iter().filter(|attribute| attribute.key == key);
-    match named.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
+pub(super) fn string_attribute<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
+    let mut matching = attributes.iter().filter(|attribute| attribute.key == key);
+    match matching.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
         Some(Any::StringValue(text)) => text,
         _ => "",
     }
@@ -230,41 +230,41 @@ pub(super) fn text<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
 
 /// All spans of a trace.
 #[derive(Debug)]
-pub(super) struct Spans {
+pub(super) struct DecodedSpans {
     /// The spans in record order. Building the tree appends the placeholders for lost spans.
-    pub(super) all: Vec<Span>,
+    pub(super) all: Vec<AnalyzedSpan>,
     /// The IDs and times from which the tree is built, one entry per stored span.
-    pub(super) heads: Vec<Head>,
-    pub(super) texts: Texts,
-    pub(super) links: Vec<Link>,
+    pub(super) heads: Vec<SpanHeader>,
+    pub(super) strings: StringInterner,
+    pub(super) links: Vec<TraceLink>,
     /// The earliest span start before skew correction, in nanoseconds since the Unix epoch.
     pub(super) epoch_ns: u64,
 }
 
-impl Spans {
+impl DecodedSpans {
     /// Decodes stored spans.
     ///
     /// # Errors
     /// [`Error::Internal`] if a resource is not valid OTLP.
-    pub(super) fn read(records: &[SpanRecord]) -> Result<Self, Error> {
+    pub(super) fn from_records(records: &[SpanRecord]) -> Result<Self, Error> {
         let epoch_ns = records.iter().map(|record| record.start_ns).min().unwrap_or(0);
         let mut spans = Self {
             all: Vec::with_capacity(records.len()),
             heads: Vec::with_capacity(records.len()),
-            texts: Texts::new(),
+            strings: StringInterner::new(),
             links: Vec::new(),
             epoch_ns,
         };
-        let mut resources: HashMap<&Bytes, (Text, Text), RandomState> = HashMap::default();
+        let mut resources: HashMap<&Bytes, (StringId, StringId), RandomState> = HashMap::default();
         for record in records {
             let (service, host) = match resources.get(&record.resource) {
-                Some(known) => *known,
+                Some(ids) => *ids,
                 None => {
                     let resource = decode::<Resource>(&record.resource)?;
-                    let service = spans.texts.place(text(&resource.attributes, SERVICE_NAME));
-                    let known = (service, spans.texts.place(host(&resource)));
-                    resources.insert(&record.resource, known);
-                    known
+                    let service = spans.strings.intern(string_attribute(&resource.attributes, SERVICE_NAME));
+                    let ids = (service, spans.strings.intern(host_name(&resource)));
+                    resources.insert(&record.resource, ids);
+                    ids
                 }
             };
             spans.add(record, service, host);
@@ -272,39 +272,39 @@ impl Spans {
         Ok(spans)
     }
 
-    fn add(&mut self, record: &SpanRecord, service: Text, host: Text) {
-        let stored = Stored::read(&record.span);
-        let since_epoch = |ns: u64| ns.saturating_sub(self.epoch_ns).min(MAX_NS) as i64;
+    fn add(&mut self, record: &SpanRecord, service: StringId, host: StringId) {
+        let fields = SpanFields::decode(&record.span);
+        let since_epoch = |ns: u64| ns.saturating_sub(self.epoch_ns).min(MAX_OFFSET_NS) as i64;
         let start_ns = since_epoch(record.start_ns);
-        let kind = Kind::of_number(stored.kind);
+        let kind = Kind::of_number(fields.kind);
         let peer = match kind {
-            Kind::Client | Kind::Producer => self.texts.place(peer(&record.span)),
-            _ => Text::default(),
+            Kind::Client | Kind::Producer => self.strings.intern(peer_name(&record.span)),
+            _ => StringId::default(),
         };
-        let span = Span {
+        let span = AnalyzedSpan {
             id: record.span_id,
             service,
             clock: service,
             host,
-            name: self.texts.place(stored.name),
+            name: self.strings.intern(fields.name),
             peer,
             kind,
-            status: Status::of_number(stored.status),
+            status: Status::of_number(fields.status),
             is_lost: false,
             start_ns,
             end_ns: since_epoch(record.end_ns).max(start_ns),
             shifted_ns: 0,
         };
-        let place = self.all.len() as u32;
-        let links = stored.links.into_iter().map(|link| [1, 2].map(|number| protobuf::bytes(link, number)));
-        let others = links.filter(|[trace_id, _]| *trace_id != &record.trace_id.0[..]);
-        self.links.extend(others.map(|ids| {
+        let index = self.all.len() as u32;
+        let links = fields.links.into_iter().map(|link| [1, 2].map(|number| protobuf::bytes(link, number)));
+        let external_links = links.filter(|[trace_id, _]| *trace_id != &record.trace_id.0[..]);
+        self.links.extend(external_links.map(|ids| {
             let [trace_id, span_id] = ids.map(|id| record.span.slice_ref(id));
-            Link { span: place, trace_id, span_id }
+            TraceLink { span: index, trace_id, span_id }
         }));
-        self.heads.push(Head {
+        self.heads.push(SpanHeader {
             id: record.span_id,
-            parent: stored.parent.try_into().unwrap_or_default(),
+            parent_id: fields.parent.try_into().unwrap_or_default(),
             is_server: span.kind == Kind::Server,
             start_ns: record.start_ns,
             end_ns: record.end_ns,
@@ -318,15 +318,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_kept_once_and_cut_between_characters() {
-        let mut texts = Texts::new();
-        let (a, b) = (texts.place("a"), texts.place("b"));
-        assert_eq!((texts.place("a"), texts.place(""), a == b), (a, Text::default(), false));
-        assert_eq!((&*texts.get(b), &*texts.get(Text::default())), ("b", ""));
-        let long = "ä".repeat(MAX_TEXT_BYTES);
-        let place = texts.place(&long);
-        assert_eq!(texts.get(place).len(), MAX_TEXT_BYTES);
-        assert_eq!(texts.place(&format!("{long}b")), place);
-        assert_eq!(shortened(&format!("a{long}")).len(), MAX_TEXT_BYTES - 1);
+    fn interns_strings_and_truncates_at_char_boundary() {
+        let mut interner = StringInterner::new();
+        let (a, b) = (interner.intern("a"), interner.intern("b"));
+        assert_eq!((interner.intern("a"), interner.intern(""), a == b), (a, StringId::default(), false));
+        assert_eq!((&*interner.get(b), &*interner.get(StringId::default())), ("b", ""));
+        let long = "ä".repeat(MAX_STRING_BYTES);
+        let id = interner.intern(&long);
+        assert_eq!(interner.get(id).len(), MAX_STRING_BYTES);
+        assert_eq!(interner.intern(&format!("{long}b")), id);
+        assert_eq!(truncate_string(&format!("a{long}")).len(), MAX_STRING_BYTES - 1);
     }
 }

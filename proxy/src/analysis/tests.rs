@@ -40,16 +40,16 @@ fn record(service: &str, span: &Span) -> SpanRecord {
 /// Parses `id parent service kind name start end`. Times are nanoseconds since `EPOCH_NS`, and `-` means no
 /// parent. `error=TEXT`, `exception=TYPE`, `link=ID` and other attributes may follow. Write `service@node` to
 /// set the Kubernetes node.
-fn span(line: &str) -> SpanRecord {
+fn parse_span(line: &str) -> SpanRecord {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let [own, parent, service, kind, name, start, end, more @ ..] = words.as_slice() else {
-        panic!("{line:?} is no span");
+    let [span_id, parent, service, kind, name, start, end, options @ ..] = words.as_slice() else {
+        panic!("invalid span line {line:?}");
     };
     let id = |text: &str| if text == "-" { vec![] } else { vec![text.as_bytes()[0]; 8] };
     let time = |text: &str| EPOCH_NS.wrapping_add_signed(text.parse().unwrap());
     let mut span = Span {
         trace_id: vec![7; 16],
-        span_id: id(own),
+        span_id: id(span_id),
         parent_span_id: id(parent),
         name: (*name).to_owned(),
         kind: Kind::named(kind).unwrap() as i32,
@@ -57,7 +57,7 @@ fn span(line: &str) -> SpanRecord {
         end_time_unix_nano: time(end),
         ..Span::default()
     };
-    for (key, value) in more.iter().filter_map(|word| word.split_once('=')) {
+    for (key, value) in options.iter().filter_map(|word| word.split_once('=')) {
         match key {
             "error" => span.status = Some(Status { message: value.to_owned(), code: 2 }),
             "exception" => span.events.push(Event {
@@ -76,45 +76,45 @@ fn span(line: &str) -> SpanRecord {
     record(service, &span)
 }
 
-fn spans(lines: &[&str]) -> Vec<SpanRecord> {
-    let mut spans: Vec<SpanRecord> = lines.iter().map(|line| span(line)).collect();
+fn parse_spans(lines: &[&str]) -> Vec<SpanRecord> {
+    let mut spans: Vec<SpanRecord> = lines.iter().map(|line| parse_span(line)).collect();
     spans.sort_by_key(|span| (span.start_ns, span.span_id));
     spans
 }
 
-fn written(answer: &impl serde::Serialize) -> Value {
-    serde_json::to_value(answer).unwrap()
+fn to_json(report: &impl serde::Serialize) -> Value {
+    serde_json::to_value(report).unwrap()
 }
 
-fn analysis(lines: &[&str]) -> Value {
-    let records = spans(lines);
-    let reading = Reading::new(&records).unwrap();
-    written(&Analysis::new(&reading, &Limit::new(100)).unwrap())
+fn analyze(lines: &[&str]) -> Value {
+    let records = parse_spans(lines);
+    let analyzer = TraceAnalyzer::new(&records).unwrap();
+    to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100)).unwrap())
 }
 
 /// Returns the letter from which a span ID was generated.
-fn letter(id: &Value) -> char {
+fn id_letter(id: &Value) -> char {
     let id = hex::decode(id.as_str().unwrap()).unwrap();
     char::from(id[0])
 }
 
 /// Formats each entry of `list` as its ID letter followed by the value of `field`, such as `a5 b10`.
-fn told(list: &Value, number: &str) -> String {
+fn format_field(list: &Value, field: &str) -> String {
     let entry = |entry: &Value| {
-        let number = entry.get(number).map(Value::to_string).unwrap_or_default();
-        format!("{}{number}", letter(&entry["span_id"]))
+        let value = entry.get(field).map(Value::to_string).unwrap_or_default();
+        format!("{}{value}", id_letter(&entry["span_id"]))
     };
     list.as_array().unwrap().iter().map(entry).collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
 fn check_path(lines: &[&str], expected: &str) {
-    let found = analysis(lines);
-    assert_eq!(told(&found["critical_path"]["steps"], "self_ns"), expected, "{found:#}");
+    let report = analyze(lines);
+    assert_eq!(format_field(&report["critical_path"]["steps"], "self_ns"), expected, "{report:#}");
 }
 
 #[test]
-fn the_path_goes_back_from_the_end_through_what_ended_last() {
+fn critical_path_follows_last_finishing_child() {
     check_path(&["a - shop server / 0 100"], "a100");
     // Of two concurrent spans, the one that ends later is on the path. So is a span that ended before it
     // started.
@@ -140,7 +140,7 @@ fn the_path_goes_back_from_the_end_through_what_ended_last() {
 }
 
 #[test]
-fn nobody_waits_for_messages_and_for_what_goes_on_later() {
+fn critical_path_excludes_async_spans() {
     let lines = [
         "a - shop server / 0 100",
         "b a shop producer send 10 20 link=x",
@@ -149,67 +149,67 @@ fn nobody_waits_for_messages_and_for_what_goes_on_later() {
         "e a shop internal work 60 90",
     ];
     check_path(&lines, "a60 b10 e30");
-    let found = analysis(&lines);
-    assert_eq!(found["critical_path"]["duration_ns"], 100);
-    assert_eq!(found["duration_ns"], 900);
-    assert_eq!(told(&found["asynchronous"], "why"), "c\"message\" d\"outlives its parent\"");
-    assert_eq!(told(&found["links"], "linked_trace_id"), format!("b\"{}\"", "78".repeat(16)));
+    let report = analyze(&lines);
+    assert_eq!(report["critical_path"]["duration_ns"], 100);
+    assert_eq!(report["duration_ns"], 900);
+    assert_eq!(format_field(&report["asynchronous"], "why"), "c\"message\" d\"outlives its parent\"");
+    assert_eq!(format_field(&report["links"], "linked_trace_id"), format!("b\"{}\"", "78".repeat(16)));
     // The call is reported although the message spent no measurable time in the queue.
-    assert_eq!(found["call_gaps"][0]["kind"], "message");
+    assert_eq!(report["call_gaps"][0]["kind"], "message");
 }
 
 #[test]
 fn services_on_the_same_node_have_no_clock_shift() {
-    let found = analysis(&["a - shop@n1 client call 0 100", "b a cart@n1 server answer 70 150"]);
-    assert_eq!(found["clock_shifts"], json!([]));
-    assert_eq!(told(&found["critical_path"]["steps"], "offset_ns"), "a0 b70");
+    let report = analyze(&["a - shop@n1 client call 0 100", "b a cart@n1 server answer 70 150"]);
+    assert_eq!(report["clock_shifts"], json!([]));
+    assert_eq!(format_field(&report["critical_path"]["steps"], "offset_ns"), "a0 b70");
 
     // Both services on the second node move together, and only the call between the nodes is reported.
-    let found = analysis(&[
+    let report = analyze(&[
         "a - shop@n1 client call 1000 1100",
         "b a cart@n2 server answer 100 160",
         "c b stock@n2 server count 110 150",
     ]);
     assert_eq!(
-        found["clock_shifts"],
+        report["clock_shifts"],
         json!([{ "from": "shop", "to": "cart", "spans": 1, "shifted_ns": 920 }])
     );
-    assert_eq!(told(&found["critical_path"]["steps"], "offset_ns"), "a0 b20 c30");
+    assert_eq!(format_field(&report["critical_path"]["steps"], "offset_ns"), "a0 b20 c30");
 }
 
 #[test]
-fn clocks_that_differ_are_put_right_for_the_reckoning() {
-    let found = analysis(&[
+fn corrects_clock_skew() {
+    let report = analyze(&[
         "a - shop client call 1000 1100",
         "b a cart server answer 100 160",
         "c b cart internal work 110 150",
         "d b shop server back 1050 1060",
     ]);
-    assert_eq!(told(&found["critical_path"]["steps"], "self_ns"), "a40 b20 c40");
-    assert_eq!(told(&found["critical_path"]["steps"], "offset_ns"), "a0 b20 c30");
+    assert_eq!(format_field(&report["critical_path"]["steps"], "self_ns"), "a40 b20 c40");
+    assert_eq!(format_field(&report["critical_path"]["steps"], "offset_ns"), "a0 b20 c30");
     let cart = json!({ "from": "shop", "to": "cart", "spans": 1, "shifted_ns": 920 });
-    assert_eq!(found["clock_shifts"], json!([cart]));
+    assert_eq!(report["clock_shifts"], json!([cart]));
     assert_eq!(
-        (&found["duration_ns"], &found["start"]),
+        (&report["duration_ns"], &report["start"]),
         (&json!(100), &json!("2026-05-01T10:00:00.000001000Z"))
     );
     let gap = json!({
         "from": "shop", "to": "cart", "kind": "request", "calls": 1, "total_ns": 40,
         "longest": { "span_id": "62".repeat(8), "before_ns": 20, "after_ns": 20 },
     });
-    assert_eq!(found["call_gaps"][0], gap);
+    assert_eq!(report["call_gaps"][0], gap);
     // A server span that ends after its client span indicates clock skew, unless the client failed.
     let late = ["a - shop client call 0 100", "b a cart server answer 70 150"];
-    assert_eq!(told(&analysis(&late)["critical_path"]["steps"], "shifted_ns"), "a b-60");
-    let given_up = ["a - shop client call 0 100 error=timeout", "b a cart server answer 70 150"];
-    let found = analysis(&given_up);
-    assert_eq!(told(&found["critical_path"]["steps"], "self_ns"), "a70 b30");
-    assert_eq!(told(&found["asynchronous"], "why"), "b\"outlives its client\"");
+    assert_eq!(format_field(&analyze(&late)["critical_path"]["steps"], "shifted_ns"), "a b-60");
+    let timed_out = ["a - shop client call 0 100 error=timeout", "b a cart server answer 70 150"];
+    let report = analyze(&timed_out);
+    assert_eq!(format_field(&report["critical_path"]["steps"], "self_ns"), "a70 b30");
+    assert_eq!(format_field(&report["asynchronous"], "why"), "b\"outlives its client\"");
 }
 
 #[test]
-fn a_lost_span_is_a_gap_with_its_id_and_time() {
-    let found = analysis(&[
+fn reports_lost_span_with_id_and_time_range() {
+    let report = analyze(&[
         "a - web server / 0 100",
         "b a web client call 5 95",
         "c a web internal other 2 4",
@@ -217,55 +217,58 @@ fn a_lost_span_is_a_gap_with_its_id_and_time() {
         "e x shop client two 50 80",
         "f e cart server two 55 75 error=full",
     ]);
-    assert_eq!(told(&found["critical_path"]["steps"], "self_ns"), "a8 c2 b30 x10 d20 e10 f20");
+    assert_eq!(format_field(&report["critical_path"]["steps"], "self_ns"), "a8 c2 b30 x10 d20 e10 f20");
     let lost = json!([{
         "span_id": "78".repeat(8), "service": "shop", "lost": true, "offset_ns": 20, "duration_ns": 60,
         "children": 2, "assumed_parent_id": "62".repeat(8),
     }]);
-    assert_eq!(found["lost_spans"], lost);
-    assert_eq!((&found["spans"], &found["other_roots"]), (&json!(6), &json!([])));
+    assert_eq!(report["lost_spans"], lost);
+    assert_eq!((&report["spans"], &report["other_roots"]), (&json!(6), &json!([])));
     // If the root has not arrived yet, the longest lost span becomes the main span.
-    let found = analysis(&[
+    let report = analyze(&[
         "b x shop client one 20 40",
         "c x shop client two 50 80",
         "d y cart internal three 55 75",
         "e x shop consumer late 70 700",
     ]);
-    assert_eq!(told(&found["critical_path"]["steps"], "self_ns"), "x10 b20 c10 y0 d20");
-    assert_eq!((&found["root"]["lost"], &found["critical_path"]["duration_ns"]), (&json!(true), &json!(60)));
+    assert_eq!(format_field(&report["critical_path"]["steps"], "self_ns"), "x10 b20 c10 y0 d20");
+    assert_eq!(
+        (&report["root"]["lost"], &report["critical_path"]["duration_ns"]),
+        (&json!(true), &json!(60))
+    );
 }
 
 #[test]
-fn lost_spans_are_found_a_place_whatever_their_clocks_say() {
+fn attaches_lost_spans_despite_clock_skew() {
     // The clock of `cart` is 1000 ns slow, which its other call reveals.
-    let found = analysis(&[
+    let report = analyze(&[
         "a - web server / 0 1000",
         "b a web client one 100 300",
         "c b cart server one -850 -750",
         "d a web client two 400 600",
         "e x cart internal work -550 -450",
     ]);
-    let lost = &found["lost_spans"][0];
-    assert_eq!((letter(&lost["assumed_parent_id"]), &lost["offset_ns"]), ('d', &json!(450)), "{found:#}");
-    assert_eq!(found["duration_ns"], 1000);
+    let lost = &report["lost_spans"][0];
+    assert_eq!((id_letter(&lost["assumed_parent_id"]), &lost["offset_ns"]), ('d', &json!(450)), "{report:#}");
+    assert_eq!(report["duration_ns"], 1000);
     // The clock offset is unknown, but a client span without a server span has a similar duration.
-    let found = analysis(&[
+    let report = analyze(&[
         "a - web server / 0 1000 error=500",
         "b a web client pay 100 700 error=unavailable",
         "c a web client log 800 850",
         "d x pay internal charge -5000 -4450 error=declined",
     ]);
     assert_eq!(
-        told(&found["error_chain"], "message"),
+        format_field(&report["error_chain"], "message"),
         "a\"500\" b\"unavailable\" x d\"declined\"",
-        "{found:#}"
+        "{report:#}"
     );
-    assert_eq!((&found["duration_ns"], &found["lost_spans"][0]["offset_ns"]), (&json!(1000), &json!(125)));
+    assert_eq!((&report["duration_ns"], &report["lost_spans"][0]["offset_ns"]), (&json!(1000), &json!(125)));
 }
 
 #[test]
-fn errors_are_followed_down_to_the_first_one() {
-    let found = analysis(&[
+fn error_chain_ends_at_first_failure() {
+    let report = analyze(&[
         "a - web server / 0 100 error=500",
         "b a web client pay 10 90 error=unavailable",
         "c b pay server pay 15 85",
@@ -277,42 +280,45 @@ fn errors_are_followed_down_to_the_first_one() {
         "i h web consumer later 20 30 error=lost",
     ]);
     // `f` failed first. Its server span `g` failed only later, so it cannot be the cause.
-    assert_eq!(told(&found["error_chain"], "name"), "a\"/\" f\"hint\"");
-    let failed = |at: usize| {
-        (letter(&found["failures"][at]["first"]["span_id"]), found["failures"][at]["count"].clone())
+    assert_eq!(format_field(&report["error_chain"], "name"), "a\"/\" f\"hint\"");
+    let failed = |index: usize| {
+        (
+            id_letter(&report["failures"][index]["first"]["span_id"]),
+            report["failures"][index]["count"].clone(),
+        )
     };
     assert_eq!(
         [0, 1, 2, 3, 4].map(failed),
         [('f', json!(1)), ('i', json!(1)), ('d', json!(2)), ('g', json!(1)), ('h', json!(1))]
     );
-    let first = &found["failures"][2]["first"];
+    let first = &report["failures"][2]["first"];
     assert_eq!(first["exception"], json!({ "type": "Refused", "message": "" }));
     assert_eq!((&first["message"], &first["error_type"]), (&json!("refused"), &json!("connect")));
 
     // The chain passes through a span without an error status and through a lost span.
-    let found = analysis(&[
+    let report = analyze(&[
         "a - web server / 0 100 error=500",
         "b a web client pay 10 90 error=unavailable",
         "c x pay internal pay 15 85",
         "d c pay client charge 20 40 error=refused",
     ]);
-    assert_eq!(told(&found["error_chain"], "message"), "a\"500\" b\"unavailable\" x d\"refused\"");
+    assert_eq!(format_field(&report["error_chain"], "message"), "a\"500\" b\"unavailable\" x d\"refused\"");
     // If the root did not fail, the chain starts at the failure closest to the root.
-    let found = analysis(&[
+    let report = analyze(&[
         "a - web server / 0 100",
         "b a web internal one 1 20",
         "c b web internal cache 2 5 error=miss",
         "d a web client two 30 90 error=full",
     ]);
-    assert_eq!(told(&found["error_chain"], "message"), "d\"full\"");
+    assert_eq!(format_field(&report["error_chain"], "message"), "d\"full\"");
     // No span failed.
-    let found = analysis(&["a - web server / 0 100"]);
-    assert_eq!((&found["error_chain"], &found["failures"]), (&json!([]), &json!([])));
+    let report = analyze(&["a - web server / 0 100"]);
+    assert_eq!((&report["error_chain"], &report["failures"]), (&json!([]), &json!([])));
 }
 
 #[test]
-fn own_time_is_what_no_child_covers() {
-    let found = analysis(&[
+fn self_time_excludes_time_covered_by_children() {
+    let report = analyze(&[
         "a - shop server / 0 100",
         "b a shop internal one 10 40",
         "c a shop internal two 20 50",
@@ -320,33 +326,35 @@ fn own_time_is_what_no_child_covers() {
         "e a shop client call 70 95",
         "f e cart server call 75 90 error=empty",
     ]);
-    assert_eq!(told(&found["own_time"]["spans"], "own_ns"), "b30 c30 d30 a25 f15");
+    assert_eq!(format_field(&report["own_time"]["spans"], "own_ns"), "b30 c30 d30 a25 f15");
     let service = |name: &str, spans, errors, own_ns, outside_ns| json!({ "service": name, "spans": spans, "errors": errors, "own_ns": own_ns, "outside_ns": outside_ns });
     assert_eq!(
-        found["own_time"]["services"],
+        report["own_time"]["services"],
         json!([service("shop", 5, 0, 115, 30), service("cart", 1, 1, 15, 0)])
     );
-    assert_eq!(found["own_time"]["spans"][2]["peer"], "postgresql");
+    assert_eq!(report["own_time"]["spans"][2]["peer"], "postgresql");
     assert_eq!(
-        found["call_gaps"][0]["longest"],
+        report["call_gaps"][0]["longest"],
         json!({ "span_id": "66".repeat(8), "before_ns": 5, "after_ns": 5 })
     );
 }
 
 #[test]
-fn calls_to_the_same_operation_are_one() {
+fn groups_calls_to_same_operation() {
     let mut lines = vec!["a - web server / 0 1000".to_owned()];
-    for (at, id) in ('b'..='k').enumerate() {
-        let (start, end) = (at * 50, at * 50 + 40 + at);
-        let failed = if at == 3 { "error=full" } else { "" };
+    for (index, id) in ('b'..='k').enumerate() {
+        let (start, end) = (index * 50, index * 50 + 40 + index);
+        let failed = if index == 3 { "error=full" } else { "" };
         lines.push(format!("{id} a web client GET {start} {end} {failed}"));
         lines.push(format!("{} {id} cart server item {start} {end}", id.to_ascii_uppercase()));
-        lines
-            .push(format!("{at} {} cart client SELECT {start} {end} db.name=items", id.to_ascii_uppercase()));
+        lines.push(format!(
+            "{index} {} cart client SELECT {start} {end} db.name=items",
+            id.to_ascii_uppercase()
+        ));
     }
-    let records = spans(&lines.iter().map(String::as_str).collect::<Vec<_>>());
-    let (reading, limit) = (Reading::new(&records).unwrap(), Limit::new(2));
-    let found = written(&ServiceCalls::new(&reading, &limit));
+    let records = parse_spans(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+    let (analyzer, limit) = (TraceAnalyzer::new(&records).unwrap(), ListLimit::new(2));
+    let report = to_json(&ServiceCalls::new(&analyzer, &limit));
     let call = |from: Value, to: &str, name: &str, kind: &str, numbers: [i64; 4], longest: &str| {
         let [calls, errors, total_ns, longest_ns] = numbers;
         json!({
@@ -358,56 +366,56 @@ fn calls_to_the_same_operation_are_one() {
         call(Value::Null, "web", "/", "request", [1, 0, 1000, 1000], "61"),
         call(json!("web"), "cart", "item", "request", [10, 1, 445, 49], "4b"),
     ]);
-    assert_eq!((&found["calls"], limit.has_cut()), (&expected, true));
-    let limit = Limit::new(3);
-    let found = written(&ServiceCalls::new(&reading, &limit));
+    assert_eq!((&report["calls"], limit.has_truncated()), (&expected, true));
+    let limit = ListLimit::new(3);
+    let report = to_json(&ServiceCalls::new(&analyzer, &limit));
     let expected = call(json!("cart"), "items", "SELECT", "outside", [10, 0, 445, 49], "39");
-    assert_eq!((&found["calls"][2], limit.has_cut()), (&expected, false));
+    assert_eq!((&report["calls"][2], limit.has_truncated()), (&expected, false));
 }
 
 /// Generates `count` spans. `parent` maps a span's index to the index of its parent.
-fn many(count: u64, parent: impl Fn(u64) -> Option<u64>) -> Vec<SpanRecord> {
-    let id = |at: u64| (at + 1).to_be_bytes().to_vec();
-    let span = |at: u64| Span {
-        span_id: id(at),
-        parent_span_id: parent(at).map(id).unwrap_or_default(),
-        kind: 2 + (at % 2) as i32,
-        start_time_unix_nano: EPOCH_NS + at,
-        end_time_unix_nano: EPOCH_NS + 2 * count - at,
+fn generate_spans(count: u64, parent: impl Fn(u64) -> Option<u64>) -> Vec<SpanRecord> {
+    let id = |index: u64| (index + 1).to_be_bytes().to_vec();
+    let span = |index: u64| Span {
+        span_id: id(index),
+        parent_span_id: parent(index).map(id).unwrap_or_default(),
+        kind: 2 + (index % 2) as i32,
+        start_time_unix_nano: EPOCH_NS + index,
+        end_time_unix_nano: EPOCH_NS + 2 * count - index,
         ..Span::default()
     };
-    (0..count).map(|at| record(if at % 4 < 2 { "shop" } else { "cart" }, &span(at))).collect()
+    (0..count).map(|index| record(if index % 4 < 2 { "shop" } else { "cart" }, &span(index))).collect()
 }
 
 #[test]
-fn huge_traces_are_read_whatever_their_shape() {
+fn analyzes_huge_traces_of_any_shape() {
     const COUNT: u64 = 100_000;
-    let deep = |at: u64| at.checked_sub(1);
-    let wide = |at: u64| (at > 0).then_some(0);
-    let lost = |at: u64| (at > 0).then_some(at + COUNT);
-    let circle = |at: u64| Some((at + 1) % COUNT);
+    let deep = |index: u64| index.checked_sub(1);
+    let wide = |index: u64| (index > 0).then_some(0);
+    let lost = |index: u64| (index > 0).then_some(index + COUNT);
+    let cycle = |index: u64| Some((index + 1) % COUNT);
     let (none, all) = (0, COUNT as usize);
     for (records, lost, steps) in [
-        (many(COUNT, deep), none, all),
-        (many(COUNT, wide), none, 2),
+        (generate_spans(COUNT, deep), none, all),
+        (generate_spans(COUNT, wide), none, 2),
         // Each span is enclosed by the previous span.
-        (many(COUNT, lost), all - 1, 2 * all - 1),
+        (generate_spans(COUNT, lost), all - 1, 2 * all - 1),
         // Each span outlives its parent.
-        (many(COUNT, circle), none, 2),
+        (generate_spans(COUNT, cycle), none, 2),
     ] {
-        let reading = Reading::new(&records).unwrap();
-        assert_eq!(reading.spans.len(), all + lost);
-        assert_eq!(path::critical_path(&reading).len(), steps);
-        let text = written(&Analysis::new(&reading, &Limit::new(100)).unwrap()).to_string();
+        let analyzer = TraceAnalyzer::new(&records).unwrap();
+        assert_eq!(analyzer.spans.len(), all + lost);
+        assert_eq!(path::find_critical_path(&analyzer).len(), steps);
+        let text = to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100)).unwrap()).to_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
     }
 }
 
 /// Generates malformed traces, with unknown parents, cycles, duplicate IDs and spans that end before they
 /// start.
-fn anything() -> impl Strategy<Value = Vec<SpanRecord>> {
-    let one = (0..12u8, 0..14u8, 0..3u8, 0..6i32, -50..200i64, -20..100i64, 0..3i32);
-    let one = one.prop_map(|(id, parent, service, kind, start, length, code)| {
+fn arbitrary_spans() -> impl Strategy<Value = Vec<SpanRecord>> {
+    let span_strategy = (0..12u8, 0..14u8, 0..3u8, 0..6i32, -50..200i64, -20..100i64, 0..3i32);
+    let span_strategy = span_strategy.prop_map(|(id, parent, service, kind, start, length, code)| {
         let time = |ns: i64| EPOCH_NS.wrapping_add_signed(ns);
         let span = Span {
             span_id: vec![id + 1; 8],
@@ -420,23 +428,23 @@ fn anything() -> impl Strategy<Value = Vec<SpanRecord>> {
         };
         record(&service.to_string(), &span)
     });
-    proptest::collection::vec(one, 1..16)
+    proptest::collection::vec(span_strategy, 1..16)
 }
 
 proptest! {
     #[test]
-    fn any_spans_make_a_tree_whose_path_is_as_long_as_its_root(records in anything()) {
-        let reading = Reading::new(&records).unwrap();
-        let mut order = reading.tree.order.clone();
+    fn critical_path_duration_equals_main_span_duration(records in arbitrary_spans()) {
+        let analyzer = TraceAnalyzer::new(&records).unwrap();
+        let mut order = analyzer.tree.order.clone();
         order.sort_unstable();
-        prop_assert_eq!(order, (0..reading.spans.len() as u32).collect::<Vec<_>>());
-        let steps = path::critical_path(&reading);
-        let main = &reading.spans[reading.tree.tops[0] as usize];
+        prop_assert_eq!(order, (0..analyzer.spans.len() as u32).collect::<Vec<_>>());
+        let steps = path::find_critical_path(&analyzer);
+        let main = &analyzer.spans[analyzer.tree.roots[0] as usize];
         prop_assert_eq!(steps.iter().map(|step| step.self_ns).sum::<i64>(), main.duration_ns());
         prop_assert!(steps.iter().all(|step| step.self_ns >= 0));
-        let is_own = |(own_ns, span): (&i64, &spans::Span)| *own_ns >= 0 && *own_ns <= span.duration_ns();
-        prop_assert!(reading.own_ns.iter().zip(&reading.spans).all(is_own));
-        prop_assert!(Analysis::new(&reading, &Limit::new(5)).is_ok());
-        prop_assert!(!written(&ServiceCalls::new(&reading, &Limit::new(5))).is_null());
+        let is_own = |(own_ns, span): (&i64, &spans::AnalyzedSpan)| *own_ns >= 0 && *own_ns <= span.duration_ns();
+        prop_assert!(analyzer.self_times_ns.iter().zip(&analyzer.spans).all(is_own));
+        prop_assert!(TraceAnalysis::new(&analyzer, &ListLimit::new(5)).is_ok());
+        prop_assert!(!to_json(&ServiceCalls::new(&analyzer, &ListLimit::new(5))).is_null());
     }
 }

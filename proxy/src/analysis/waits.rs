@@ -2,51 +2,55 @@
 
 use tricord_traceql::value::Kind;
 
-use super::spans::Span;
-use super::tree::Tree;
+use super::spans::AnalyzedSpan;
+use super::tree::SpanTree;
 
 /// The relationship between a span and its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Bond {
+pub(super) enum ParentRelation {
     /// The parent waits until the span ends.
-    Waited,
+    Awaited,
     /// The parent is a client that stops waiting before the span ends.
-    GivenUp,
+    Abandoned,
     /// The span consumes a message from a queue.
     Message,
     /// The span continues after its parent has ended.
     Outlives,
     /// The span has no parent.
-    Top,
+    Root,
 }
 
-impl Bond {
+impl ParentRelation {
     /// Returns whether the parent spent time waiting for the span.
-    pub(super) fn is_waited_for(self) -> bool {
-        matches!(self, Self::Waited | Self::GivenUp)
+    pub(super) fn is_awaited(self) -> bool {
+        matches!(self, Self::Awaited | Self::Abandoned)
     }
 }
 
 /// Returns whether an overlap is small enough to be measurement error: at most 5% of the span's duration.
-pub(super) fn is_slight(overlap_ns: i64, duration_ns: i64) -> bool {
+pub(super) fn is_negligible_overlap(overlap_ns: i64, duration_ns: i64) -> bool {
     overlap_ns <= duration_ns / 20
 }
 
 /// Returns the relationship of every span to its parent, by span index.
-pub(super) fn bonds(spans: &[Span], tree: &Tree) -> Vec<Bond> {
-    let bond = |(at, span): (u32, &Span)| {
-        tree.parent(at).map_or(Bond::Top, |parent| bond(&spans[parent as usize], span))
+pub(super) fn classify_spans(spans: &[AnalyzedSpan], tree: &SpanTree) -> Vec<ParentRelation> {
+    let classify = |(index, span): (u32, &AnalyzedSpan)| {
+        tree.parent(index).map_or(ParentRelation::Root, |parent| classify_span(&spans[parent as usize], span))
     };
-    (0..).zip(spans).map(bond).collect()
+    (0..).zip(spans).map(classify).collect()
 }
 
-fn bond(parent: &Span, span: &Span) -> Bond {
+fn classify_span(parent: &AnalyzedSpan, span: &AnalyzedSpan) -> ParentRelation {
     if span.kind == Kind::Consumer {
-        return Bond::Message;
+        return ParentRelation::Message;
     }
-    if parent.is_lost || is_slight(span.end_ns - parent.end_ns, span.duration_ns()) {
-        return Bond::Waited;
+    if parent.is_lost || is_negligible_overlap(span.end_ns - parent.end_ns, span.duration_ns()) {
+        return ParentRelation::Awaited;
     }
-    let answers = parent.kind == Kind::Client && span.kind == Kind::Server;
-    if answers && span.start_ns < parent.end_ns { Bond::GivenUp } else { Bond::Outlives }
+    let is_client_server_pair = parent.kind == Kind::Client && span.kind == Kind::Server;
+    if is_client_server_pair && span.start_ns < parent.end_ns {
+        ParentRelation::Abandoned
+    } else {
+        ParentRelation::Outlives
+    }
 }

@@ -6,10 +6,10 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
 use super::context::RequestContext;
-use super::reply::{ErrorReply, Reply};
-use super::traces::trace_id;
-use crate::analysis::{Analysis, BYTES_PER_SPAN, Limit, Reading, ServiceCalls};
-use crate::outgoing::whole;
+use super::reply::{ErrorReply, JsonReply};
+use super::traces::parse_trace_id;
+use crate::analysis::{BYTES_PER_SPAN, ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer};
+use crate::outgoing::bytes_writer;
 use crate::state::Proxy;
 
 /// Default number of entries per list.
@@ -17,32 +17,32 @@ const DEFAULT_LIMIT: usize = 100;
 /// Maximum value of the `limit` parameter.
 const MAX_LIMIT: u64 = 1000;
 /// Traces up to this size are analyzed inline, because that is faster than handing them to the blocking pool.
-const LIGHT_SPANS: usize = 500;
+const MAX_INLINE_SPANS: usize = 500;
 
 /// The report that the `view` parameter selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum View {
+enum AnalysisView {
     /// The complete analysis.
-    Analysis,
+    Full,
     /// Only the calls between services.
     Calls,
 }
 
-impl View {
-    fn read(context: &RequestContext) -> Result<Self, Error> {
+impl AnalysisView {
+    fn from_request(context: &RequestContext) -> Result<Self, Error> {
         match context.params.get("view") {
-            "" | "analysis" => Ok(Self::Analysis),
+            "" | "analysis" => Ok(Self::Full),
             "calls" => Ok(Self::Calls),
-            other => Err(Error::BadData(format!("view is {other:?}: use analysis or calls"))),
+            other => Err(Error::BadData(format!("invalid view {other:?}: use analysis or calls"))),
         }
     }
 }
 
-fn limit(context: &RequestContext) -> Result<usize, Error> {
+fn parse_limit(context: &RequestContext) -> Result<usize, Error> {
     match context.params.count("limit")? {
         0 => Ok(DEFAULT_LIMIT),
         limit if limit > MAX_LIMIT => {
-            Err(Error::parameter("limit", format!("at most {MAX_LIMIT} are allowed")))
+            Err(Error::invalid_parameter("limit", format!("must be at most {MAX_LIMIT}")))
         }
         limit => Ok(limit as usize),
     }
@@ -50,40 +50,45 @@ fn limit(context: &RequestContext) -> Result<usize, Error> {
 
 /// Analyzes a trace. `view=calls` returns only the calls between services, and `limit` sets the maximum
 /// length of each list.
-pub(super) async fn analysis(
+pub(super) async fn analyze_trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let (id, view, limit) = (trace_id(&id)?, View::read(&context)?, limit(&context)?);
-        let queries = proxy.span_queries(&context).await?;
-        let (trace, held) = queries.trace_with_memory(id).await?;
+) -> Result<JsonReply, ErrorReply> {
+    let query = async {
+        let (id, view, limit) =
+            (parse_trace_id(&id)?, AnalysisView::from_request(&context)?, parse_limit(&context)?);
+        let queries = proxy.start_trace_query(&context).await?;
+        let (trace, trace_memory) = queries.load_trace_with_memory(id).await?;
         let (warning, spans) = (trace.warning(), trace.spans);
         if spans.is_empty() {
-            return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
+            return Err(
+                queries.trace_not_found(&id, || format!("trace {id} not found within the retention period"))
+            );
         }
-        let mut reading_takes = QueryResources::default();
-        reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
-        let is_heavy = spans.len() > LIGHT_SPANS;
+        let mut analysis_memory = QueryResources::default();
+        analysis_memory.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
+        let is_large = spans.len() > MAX_INLINE_SPANS;
         let work = move || {
             // Hold the memory reservations until the work finishes, even if the client disconnects first.
-            let _held = (held, reading_takes);
-            let (reading, limit) = (Reading::new(&spans)?, Limit::new(limit));
-            let text = match view {
-                View::Analysis => written(&Analysis::new(&reading, &limit)?),
-                View::Calls => written(&ServiceCalls::new(&reading, &limit)),
+            let _memory = (trace_memory, analysis_memory);
+            let (analyzer, limit) = (TraceAnalyzer::new(&spans)?, ListLimit::new(limit));
+            let body = match view {
+                AnalysisView::Full => to_json(&TraceAnalysis::new(&analyzer, &limit)?),
+                AnalysisView::Calls => to_json(&ServiceCalls::new(&analyzer, &limit)),
             };
-            Ok::<_, Error>((text?, limit.has_cut()))
+            Ok::<_, Error>((body?, limit.has_truncated()))
         };
-        let (text, has_cut) = tricord_runtime::blocking_when(is_heavy, work).await?;
-        let lacks = queries.missing_shards(vec![]);
-        let reply = Reply::parts(whole(text), queries.into()).truncated(has_cut).warned(warning);
-        reply.missing(lacks, context.denies_partial())
+        let (body, is_truncated) = tricord_runtime::blocking_when(is_large, work).await?;
+        let missing = queries.missing_shards(vec![]);
+        let reply = JsonReply::streamed(bytes_writer(body), queries.into())
+            .with_truncation(is_truncated)
+            .with_warning(warning);
+        reply.with_missing_shards(missing, context.denies_partial())
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", query).await?)
 }
 
-fn written(answer: &impl Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(answer).map_err(|error| Error::Internal(error.to_string()))
+fn to_json(report: &impl Serialize) -> Result<Vec<u8>, Error> {
+    serde_json::to_vec(report).map_err(|error| Error::Internal(error.to_string()))
 }

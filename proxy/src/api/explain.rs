@@ -5,44 +5,44 @@ use serde_json::{Value, json};
 use tricord_fragment::FragmentStats;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
-use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::CallReport;
 
 use super::context::RequestContext;
 
 /// Content type of a plan that is rendered as text.
-pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const TEXT_CONTENT_TYPE: &str = "text/plain; charset=utf-8";
 
 /// Returns whether `format` requests only the plan, as text.
-pub(super) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
+pub(super) fn is_text_format(context: &RequestContext) -> Result<bool, Error> {
     match context.params.get("format") {
         "" | "json" => Ok(false),
         "text" => Ok(true),
-        other => Err(Error::BadData(format!("format is {other:?}: use json or text"))),
+        other => Err(Error::BadData(format!("invalid format {other:?}: use json or text"))),
     }
 }
 
 /// Returns whether to execute the query. Without `analyze`, it is executed if any parameter in `time_params`
 /// is set.
-pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool, Error> {
+pub(super) fn should_analyze(context: &RequestContext, time_params: &[&str]) -> Result<bool, Error> {
     match context.params.get("analyze") {
-        "" => Ok(times.iter().any(|name| !context.params.get(name).is_empty())),
+        "" => Ok(time_params.iter().any(|name| !context.params.get(name).is_empty())),
         "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        other => Err(Error::BadData(format!("analyze is {other:?}: use true or false"))),
+        other => Err(Error::BadData(format!("invalid analyze value {other:?}: use true or false"))),
     }
 }
 
 /// Adds `parts` and `totals` to `data`. `render_stats` renders the statistics that are relevant to the query
 /// language.
 pub(super) fn write_stats<R: Serialize>(
-    measured: &ExecutionStats,
-    tree: &Step<R>,
+    stats: &ExecutionStats,
+    tree: &PlanStep<R>,
     data: &mut Value,
-    costs: fn(&FragmentStats) -> Value,
+    render_stats: fn(&FragmentStats) -> Value,
 ) {
     let call = |call: &CallReport| {
-        let mut value = costs(&call.stats);
+        let mut value = render_stats(&call.stats);
         value["node"] = call.node.0.into();
         value["shards"] = call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>().into();
         value["node_micros"] = call.stats.micros.into();
@@ -52,12 +52,12 @@ pub(super) fn write_stats<R: Serialize>(
     };
     let part = |(id, calls): (usize, &Vec<CallReport>)| {
         let ran: Vec<Value> = calls.iter().map(call).collect();
-        json!({ "part": id, "pushed": tree.pushed(id), "ran": ran })
+        json!({ "part": id, "pushed": tree.pushed_down_description(id), "ran": ran })
     };
-    data["parts"] = measured.parts.iter().enumerate().map(part).collect::<Vec<_>>().into();
-    let mut totals = costs(&measured.stats);
-    totals["micros"] = measured.micros.into();
-    totals["scatter_micros"] = measured.scattered_micros.into();
-    totals["evaluate_micros"] = measured.micros.saturating_sub(measured.scattered_micros).into();
+    data["parts"] = stats.subplans.iter().enumerate().map(part).collect::<Vec<_>>().into();
+    let mut totals = render_stats(&stats.stats);
+    totals["micros"] = stats.micros.into();
+    totals["scatter_micros"] = stats.scatter_micros.into();
+    totals["evaluate_micros"] = stats.micros.saturating_sub(stats.scatter_micros).into();
     data["totals"] = totals;
 }

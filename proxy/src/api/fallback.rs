@@ -5,31 +5,35 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use tricord_proxy_engine::Error;
 
-use super::reply::respond;
+use super::reply::error_response;
 
 /// Responds to an unknown path. The body is JSON because Grafana reports any other format as a parse error.
 pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
     let path = uri.path();
     // A write request has either reached the wrong process or uses another product's path.
-    let meant = match path.trim_end_matches('/').rsplit('/').next() {
+    let hint = match path.trim_end_matches('/').rsplit('/').next() {
         Some("write" | "push" | "receive") => {
-            " here: remote write goes to /api/v1/write of an ingester, or of a process with all roles"
+            "; to send remote write requests, use /api/v1/write on an ingester or on a process with all \
+             roles"
         }
         _ => otlp_hint(path),
     };
-    missing(format!("there is no {path}{meant}"))
+    not_found_response(format!("unknown path {path}{hint}"))
 }
 
 /// Returns a 404 response with `message`.
 #[must_use]
-pub fn missing(text: String) -> Response {
-    respond(&Error::NotFound(text))
+pub fn not_found_response(message: String) -> Response {
+    error_response(&Error::NotFound(message))
 }
 
 /// Responds to an unsupported method on a known path.
-pub(super) async fn wrong_method(method: Method, OriginalUri(uri): OriginalUri) -> Response {
-    let text = format!("{} does not take {method}; the header Allow names what it takes", uri.path());
-    let mut response = respond(&Error::BadData(text));
+pub(super) async fn method_not_allowed(method: Method, OriginalUri(uri): OriginalUri) -> Response {
+    let message = format!(
+        "{} does not support method {method}; see the Allow header for the supported methods",
+        uri.path()
+    );
+    let mut response = error_response(&Error::BadData(message));
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
 }

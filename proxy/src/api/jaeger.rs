@@ -21,26 +21,26 @@ use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
 use crate::state::Proxy;
-use envelope::Failure;
+use envelope::JaegerError;
 
 /// The routes, relative to `/jaeger`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/api/services", get(services::services))
-        .route("/api/services/{service}/operations", get(services::operation_names))
-        .route("/api/operations", get(services::operations))
-        .route("/api/traces", get(search::traces))
-        .route("/api/traces/{id}", get(search::trace))
-        .route("/api/dependencies", get(search::dependencies))
+        .route("/api/services", get(services::list_services))
+        .route("/api/services/{service}/operations", get(services::list_operation_names))
+        .route("/api/operations", get(services::list_operations))
+        .route("/api/traces", get(search::find_traces))
+        .route("/api/traces/{id}", get(search::get_trace))
+        .route("/api/dependencies", get(search::get_dependencies))
         .route("/api/transform", post(transform::transform))
         .nest("/api/v3", v3::routes())
-        .route("/{*rest}", get(unknown))
+        .route("/{*rest}", get(unknown_path))
 }
 
-pub(super) fn read_parameters(context: &RequestContext) {
-    let _ = (search::query(context), v3::query(context));
+pub(super) fn fuzz_parameters(context: &RequestContext) {
+    let _ = (search::parse_search(context), v3::parse_search(context));
 }
 
-async fn unknown(uri: Uri) -> Failure {
-    Failure(Error::NotFound(format!("there is no {}", uri.path())))
+async fn unknown_path(uri: Uri) -> JaegerError {
+    JaegerError(Error::NotFound(format!("unknown path {}", uri.path())))
 }

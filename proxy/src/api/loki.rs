@@ -22,62 +22,62 @@ use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
 use super::fallback::otlp_hint;
-use super::rules::{RuleRoutes, state_of_rules};
+use super::rules::{RuleRoutes, rule_state_routes};
 use crate::state::Proxy;
-use response::Failure;
+use response::LokiError;
 
 pub(super) use export::export;
 
 /// The routes, relative to `/loki`.
 pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
-    let groups = match rules {
+    let rule_groups = match rules {
         Some(rules) => rules.loki.clone().with_state(()),
-        None => Router::new().route("/", get(status::rules)),
+        None => Router::new().route("/", get(status::empty_rules)),
     };
     Router::new()
         .route("/ready", get(|| async { "ready" }))
-        .nest("/api/v1", queries())
-        .nest("/api/v1/rules", groups)
-        .nest("/prometheus/api/v1", state_of_rules(rules))
-        .route("/{*rest}", get(unknown).post(unknown))
+        .nest("/api/v1", api_v1_routes())
+        .nest("/api/v1/rules", rule_groups)
+        .nest("/prometheus/api/v1", rule_state_routes(rules))
+        .route("/{*rest}", get(unknown_path).post(unknown_path))
 }
 
-pub(super) fn read_parameters(context: &RequestContext) {
-    let _ = params::range(context).and_then(|range| params::step(context, range));
-    let _ = (params::interval(&context.params), params::lines(&context.params, "limit"));
+pub(super) fn fuzz_parameters(context: &RequestContext) {
+    let _ = params::parse_range(context).and_then(|range| params::parse_step(context, range));
+    let _ = (params::parse_interval(&context.params), params::parse_line_limit(&context.params, "limit"));
 }
 
-fn queries() -> Router<Proxy> {
+fn api_v1_routes() -> Router<Proxy> {
     // Clients send long queries as a form POST.
-    macro_rules! both {
+    macro_rules! get_or_post {
         ($handler:expr) => {
             MethodRouter::new().get($handler).post($handler)
         };
     }
     Router::new()
-        .route("/query", both!(query::instant))
-        .route("/query_range", both!(query::range))
-        .route("/explain", both!(explain::explain))
-        .route("/labels", both!(labels::names))
-        .route("/label", both!(labels::names))
-        .route("/label/{name}/values", both!(labels::values))
-        .route("/series", both!(labels::series))
-        .route("/detected_labels", both!(labels::detected))
-        .route("/index/stats", both!(volume::stats))
-        .route("/index/volume", both!(volume::volume))
-        .route("/index/volume_range", both!(volume::volume_range))
-        .route("/index/shards", both!(status::shards))
-        .route("/detected_fields", both!(fields::fields))
-        .route("/detected_field/{name}/values", both!(fields::values))
+        .route("/query", get_or_post!(query::instant_query))
+        .route("/query_range", get_or_post!(query::range_query))
+        .route("/explain", get_or_post!(explain::explain))
+        .route("/labels", get_or_post!(labels::label_names))
+        .route("/label", get_or_post!(labels::label_names))
+        .route("/label/{name}/values", get_or_post!(labels::label_values))
+        .route("/series", get_or_post!(labels::series))
+        .route("/detected_labels", get_or_post!(labels::detected_labels))
+        .route("/index/stats", get_or_post!(volume::index_stats))
+        .route("/index/volume", get_or_post!(volume::volume))
+        .route("/index/volume_range", get_or_post!(volume::volume_range))
+        .route("/index/shards", get_or_post!(status::index_shards))
+        .route("/detected_fields", get_or_post!(fields::detected_fields))
+        .route("/detected_field/{name}/values", get_or_post!(fields::detected_field_values))
         .route("/tail", get(tail::tail))
-        .route("/patterns", both!(patterns::patterns))
-        .route("/format_query", both!(status::format_query))
+        .route("/patterns", get_or_post!(patterns::patterns))
+        .route("/format_query", get_or_post!(status::format_query))
         .route("/status/buildinfo", get(status::buildinfo))
         .route("/drilldown-limits", get(status::drilldown_limits))
-        .route("/delete", get(delete::list).post(delete::begin).put(delete::begin).delete(delete::cancel))
+        .route("/delete", get(delete::list).post(delete::create).put(delete::create).delete(delete::cancel))
 }
 
-async fn unknown(OriginalUri(uri): OriginalUri) -> Failure {
+async fn unknown_path(OriginalUri(uri): OriginalUri) -> LokiError {
     let path = uri.path();
-    Error::NotFound(format!("there is no {path}{}", otlp_hint(path))).into()
+    Error::NotFound(format!("unknown path {path}{}", otlp_hint(path))).into()
 }

@@ -14,8 +14,8 @@ use tricord_model::protobuf::messages;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
-use super::traces::NO_SERVICE;
-use crate::outgoing::Parts;
+use super::traces::MISSING_SERVICE_NAME;
+use crate::outgoing::BodyWriter;
 use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
 
 /// The envelope around a trace in a response.
@@ -24,7 +24,7 @@ pub(super) enum TraceEnvelope {
     /// No envelope, as in version 1 of Tempo's API.
     Bare,
     /// The envelope of version 2 of Tempo's API, which can report a partial trace.
-    Enveloped,
+    TempoV2,
     /// The envelope of version 3 of Jaeger's API. Supported only in JSON.
     Jaeger,
 }
@@ -42,7 +42,8 @@ pub(super) fn fill_empty_resource(group: &mut ResourceGroup) {
     if messages(&group.resource, RESOURCE_ATTRIBUTES).next().is_some() {
         return;
     }
-    let value = Some(AnyValue { value: Some(any_value::Value::StringValue(NO_SERVICE.to_owned())) });
+    let value =
+        Some(AnyValue { value: Some(any_value::Value::StringValue(MISSING_SERVICE_NAME.to_owned())) });
     let attributes = vec![KeyValue { key: SERVICE_NAME.to_owned(), value, ..KeyValue::default() }];
     // Concatenated protobuf messages decode as one merged message.
     let mut resource = Resource { attributes, ..Resource::default() }.encode_to_vec();
@@ -57,9 +58,9 @@ fn status_suffix(span: &[u8]) -> &'static [u8] {
 }
 
 /// The next item of a streamed trace.
-enum Step {
+enum OutputItem {
     /// Bytes that are ready to be written.
-    Text(Vec<u8>),
+    Encoded(Vec<u8>),
     /// A stored span, and whether it is the first in its scope.
     Span(Bytes, bool),
 }
@@ -67,20 +68,20 @@ enum Step {
 /// Lazily yields the spans of `groups`, surrounded by the bytes that open and close each resource and scope.
 /// The `begin` callbacks also receive whether the group is the first in its list, and `end` receives the
 /// group's schema URL.
-fn steps(
+fn output_items(
     groups: Vec<ResourceGroup>,
     begin_resource: impl Fn(&ResourceGroup, bool) -> Result<Vec<u8>, Error> + Send + 'static,
     begin_scope: impl Fn(&ScopeGroup, bool) -> Result<Vec<u8>, Error> + Send + 'static,
     end: impl Fn(&str) -> Result<Vec<u8>, Error> + Send + 'static,
-) -> impl Iterator<Item = Result<Step, Error>> + Send {
+) -> impl Iterator<Item = Result<OutputItem, Error>> + Send {
     let (mut groups, mut scopes, mut spans) =
         (groups.into_iter(), Vec::new().into_iter(), Vec::new().into_iter());
     let (mut resource_url, mut scope_url): (Option<String>, Option<String>) = (None, None);
     let (mut first_resource, mut first_scope, mut first_span) = (true, true, true);
     std::iter::from_fn(move || {
-        let text = |text: Result<Vec<u8>, Error>| Some(text.map(Step::Text));
+        let text = |text: Result<Vec<u8>, Error>| Some(text.map(OutputItem::Encoded));
         if let Some(span) = spans.next() {
-            return Some(Ok(Step::Span(span, std::mem::take(&mut first_span))));
+            return Some(Ok(OutputItem::Span(span, std::mem::take(&mut first_span))));
         }
         if let Some(url) = scope_url.take() {
             return text(end(&url));
@@ -106,28 +107,33 @@ fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
 
 /// Renders a trace as OTLP JSON. `partial_message` describes what is missing from the trace, and is reported
 /// only in Tempo's envelope.
-pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
-    let (begin, end) = match (form, lack) {
+pub(super) fn render_json(
+    groups: Vec<ResourceGroup>,
+    envelope: TraceEnvelope,
+    partial_message: Option<String>,
+) -> BodyWriter {
+    let (begin, end) = match (envelope, partial_message) {
         (TraceEnvelope::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
-        (TraceEnvelope::Enveloped, lack) => {
-            let status =
-                lack.map(|lack| format!(",\"status\":\"PARTIAL\",\"message\":{}", Value::from(lack)));
+        (TraceEnvelope::TempoV2, partial_message) => {
+            let status = partial_message.map(|partial_message| {
+                format!(",\"status\":\"PARTIAL\",\"message\":{}", Value::from(partial_message))
+            });
             ("{\"trace\":{\"resourceSpans\":[", format!("]}}{}}}", status.unwrap_or_default()))
         }
         (TraceEnvelope::Jaeger, _) => ("{\"result\":{\"resourceSpans\":[", "]}}".to_owned()),
     };
-    let opened = |is_first: bool, field: &str| {
+    let open_object = |is_first: bool, field: &str| {
         let separator = if is_first { "" } else { "," };
         format!("{separator}{{\"{field}\":").into_bytes()
     };
     let begin_resource = move |group: &ResourceGroup, is_first: bool| {
-        let mut out = opened(is_first, "resource");
+        let mut out = open_object(is_first, "resource");
         write_json(&mut out, &decode::<Resource>(&group.resource)?)?;
         out.extend_from_slice(b",\"scopeSpans\":[");
         Ok(out)
     };
     let begin_scope = move |group: &ScopeGroup, is_first: bool| {
-        let mut out = opened(is_first, "scope");
+        let mut out = open_object(is_first, "scope");
         write_json(&mut out, &decode::<InstrumentationScope>(&group.scope)?)?;
         out.extend_from_slice(b",\"spans\":[");
         Ok(out)
@@ -138,13 +144,13 @@ pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option
         out.push(b'}');
         Ok(out)
     };
-    let text = |text: &str| std::iter::once(Ok(Step::Text(text.as_bytes().to_vec())));
-    let mut steps =
-        text(begin).chain(steps(groups, begin_resource, begin_scope, end_group)).chain(text(&end));
+    let text = |text: &str| std::iter::once(Ok(OutputItem::Encoded(text.as_bytes().to_vec())));
+    let mut items =
+        text(begin).chain(output_items(groups, begin_resource, begin_scope, end_group)).chain(text(&end));
     Box::new(move |out| {
-        match steps.next().transpose()? {
-            Some(Step::Text(text)) => out.extend_from_slice(&text),
-            Some(Step::Span(span, is_first)) => {
+        match items.next().transpose()? {
+            Some(OutputItem::Encoded(text)) => out.extend_from_slice(&text),
+            Some(OutputItem::Span(span, is_first)) => {
                 if !is_first {
                     out.push(b',');
                 }
@@ -159,15 +165,15 @@ pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option
 }
 
 /// Protobuf tags of the length-delimited fields 1 to 3.
-const FIELD_1: u8 = 0x0a;
-const FIELD_2: u8 = 0x12;
-const FIELD_3: u8 = 0x1a;
+const FIELD_1_TAG: u8 = 0x0a;
+const FIELD_2_TAG: u8 = 0x12;
+const FIELD_3_TAG: u8 = 0x1a;
 /// Protobuf tags of `status` (field 3, varint) and `message` (field 4, string) in
 /// `tempopb.TraceByIDResponse`.
-const STATUS: u8 = 0x18;
-const MESSAGE: u8 = 0x22;
+const STATUS_TAG: u8 = 0x18;
+const MESSAGE_TAG: u8 = 0x22;
 /// `tempopb.PartialStatus`
-const PARTIAL: u8 = 1;
+const STATUS_PARTIAL: u8 = 1;
 
 /// Returns the encoded size of a length-delimited field with `len` bytes of content.
 fn field_len(len: usize) -> usize {
@@ -190,50 +196,55 @@ fn resource_len(group: &ResourceGroup) -> usize {
     field_len(group.resource.len()) + scopes + url_len(&group.schema_url)
 }
 
-fn begin_field(key: u8, len: usize, out: &mut Vec<u8>) {
-    out.push(key);
+fn begin_field(tag: u8, len: usize, out: &mut Vec<u8>) {
+    out.push(tag);
     encode_varint(len as u64, out);
 }
 
 /// Renders a trace as protobuf, without re-encoding its spans. A bare trace is a `tempopb.Trace`, with the
 /// `ResourceSpans` in field 1. In Tempo's envelope, it is field 1 of a `tempopb.TraceByIDResponse`, whose
 /// status and message are set only if there is a `partial_message`.
-pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
-    let (mut begin, mut end_all) = (Vec::new(), Vec::new());
-    if let (TraceEnvelope::Enveloped, Some(lack)) = (form, lack) {
-        end_all.extend([STATUS, PARTIAL]);
-        begin_field(MESSAGE, lack.len(), &mut end_all);
-        end_all.extend_from_slice(lack.as_bytes());
+pub(super) fn render_protobuf(
+    groups: Vec<ResourceGroup>,
+    envelope: TraceEnvelope,
+    partial_message: Option<String>,
+) -> BodyWriter {
+    let (mut begin, mut trailer) = (Vec::new(), Vec::new());
+    if let (TraceEnvelope::TempoV2, Some(partial_message)) = (envelope, partial_message) {
+        trailer.extend([STATUS_TAG, STATUS_PARTIAL]);
+        begin_field(MESSAGE_TAG, partial_message.len(), &mut trailer);
+        trailer.extend_from_slice(partial_message.as_bytes());
     }
-    if form == TraceEnvelope::Enveloped {
-        begin_field(FIELD_1, groups.iter().map(|group| field_len(resource_len(group))).sum(), &mut begin);
+    if envelope == TraceEnvelope::TempoV2 {
+        begin_field(FIELD_1_TAG, groups.iter().map(|group| field_len(resource_len(group))).sum(), &mut begin);
     }
-    let message = |key: u8, len: usize, first: &Bytes| {
-        let mut out = Vec::with_capacity(first.len() + 24);
-        begin_field(key, len, &mut out);
-        begin_field(FIELD_1, first.len(), &mut out);
-        out.extend_from_slice(first);
+    let begin_message = |tag: u8, len: usize, first_field: &Bytes| {
+        let mut out = Vec::with_capacity(first_field.len() + 24);
+        begin_field(tag, len, &mut out);
+        begin_field(FIELD_1_TAG, first_field.len(), &mut out);
+        out.extend_from_slice(first_field);
         out
     };
     let begin_resource =
-        move |group: &ResourceGroup, _| Ok(message(FIELD_1, resource_len(group), &group.resource));
-    let begin_scope = move |group: &ScopeGroup, _| Ok(message(FIELD_2, scope_len(group), &group.scope));
+        move |group: &ResourceGroup, _| Ok(begin_message(FIELD_1_TAG, resource_len(group), &group.resource));
+    let begin_scope =
+        move |group: &ScopeGroup, _| Ok(begin_message(FIELD_2_TAG, scope_len(group), &group.scope));
     let end = |url: &str| {
         let mut out = Vec::new();
         if !url.is_empty() {
-            begin_field(FIELD_3, url.len(), &mut out);
+            begin_field(FIELD_3_TAG, url.len(), &mut out);
             out.extend_from_slice(url.as_bytes());
         }
         Ok(out)
     };
-    let [begin, end_all] = [begin, end_all].map(|text| std::iter::once(Ok(Step::Text(text))));
-    let mut steps = begin.chain(steps(groups, begin_resource, begin_scope, end)).chain(end_all);
+    let [begin, trailer] = [begin, trailer].map(|text| std::iter::once(Ok(OutputItem::Encoded(text))));
+    let mut items = begin.chain(output_items(groups, begin_resource, begin_scope, end)).chain(trailer);
     Box::new(move |out| {
-        match steps.next().transpose()? {
-            Some(Step::Text(text)) => out.extend_from_slice(&text),
-            Some(Step::Span(span, _)) => {
+        match items.next().transpose()? {
+            Some(OutputItem::Encoded(text)) => out.extend_from_slice(&text),
+            Some(OutputItem::Span(span, _)) => {
                 let status = status_suffix(&span);
-                begin_field(FIELD_2, span.len() + status.len(), out);
+                begin_field(FIELD_2_TAG, span.len() + status.len(), out);
                 out.extend_from_slice(&span);
                 out.extend_from_slice(status);
             }
@@ -250,7 +261,7 @@ mod tests {
     use tricord_model::{SpanRecord, TraceId};
 
     use super::*;
-    use crate::stored_spans::{grouped, resource_spans};
+    use crate::stored_spans::{group_spans, resource_spans};
 
     /// Returns spans of several resources and scopes, with and without schema URLs.
     fn records() -> Vec<SpanRecord> {
@@ -275,14 +286,14 @@ mod tests {
         vec![record(1, 0, "x"), record(2, 7, ""), record(3, 0, "y"), record(90, 0, "x"), record(9, 7, "z")]
     }
 
-    fn written(mut parts: Parts) -> Vec<u8> {
+    fn collect_bytes(mut parts: BodyWriter) -> Vec<u8> {
         let mut out = Vec::new();
         while parts(&mut out).unwrap() {}
         out
     }
 
     #[test]
-    fn a_trace_reads_as_if_it_were_written_at_once() {
+    fn streamed_trace_equals_fully_encoded_trace() {
         for records in [records(), records()[..1].to_vec(), vec![]] {
             let mut expected: Vec<ResourceSpans> = resource_spans(&records).unwrap();
             // Every span is returned with a status.
@@ -290,26 +301,31 @@ mod tests {
             for span in scopes.flat_map(|scope| &mut scope.spans) {
                 span.status.get_or_insert_default();
             }
-            let bare = written(protobuf(grouped(&records), TraceEnvelope::Bare, None));
+            let bare = collect_bytes(render_protobuf(group_spans(&records), TraceEnvelope::Bare, None));
             assert_eq!(TracesData::decode(bare.as_slice()).unwrap().resource_spans, expected);
-            let enveloped = written(protobuf(grouped(&records), TraceEnvelope::Enveloped, None));
+            let enveloped =
+                collect_bytes(render_protobuf(group_spans(&records), TraceEnvelope::TempoV2, None));
             let mut rest = &enveloped[1..];
             let len = prost::encoding::decode_varint(&mut rest).unwrap();
             assert_eq!((enveloped[0], len as usize, rest), (0x0a, bare.len(), bare.as_slice()));
-            let partial =
-                written(protobuf(grouped(&records), TraceEnvelope::Enveloped, Some("why".to_owned())));
-            let (whole, rest) = partial.split_at(enveloped.len());
-            assert_eq!((whole, rest), (enveloped.as_slice(), &b"\x18\x01\x22\x03why"[..]));
-            let read = |form, lack: Option<&str>| -> Value {
-                let parts = super::json(grouped(&records), form, lack.map(str::to_owned));
-                serde_json::from_slice(&written(parts)).unwrap()
+            let partial = collect_bytes(render_protobuf(
+                group_spans(&records),
+                TraceEnvelope::TempoV2,
+                Some("why".to_owned()),
+            ));
+            let (complete, rest) = partial.split_at(enveloped.len());
+            assert_eq!((complete, rest), (enveloped.as_slice(), &b"\x18\x01\x22\x03why"[..]));
+            let to_json = |envelope, partial_message: Option<&str>| -> Value {
+                let parts =
+                    super::render_json(group_spans(&records), envelope, partial_message.map(str::to_owned));
+                serde_json::from_slice(&collect_bytes(parts)).unwrap()
             };
-            assert_eq!(read(TraceEnvelope::Bare, None), json!({ "batches": expected }));
-            assert_eq!(read(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));
+            assert_eq!(to_json(TraceEnvelope::Bare, None), json!({ "batches": expected }));
+            assert_eq!(to_json(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));
             let trace = json!({ "resourceSpans": expected });
-            assert_eq!(read(TraceEnvelope::Enveloped, None), json!({ "trace": trace }));
+            assert_eq!(to_json(TraceEnvelope::TempoV2, None), json!({ "trace": trace }));
             let expected = json!({ "trace": trace, "status": "PARTIAL", "message": "why" });
-            assert_eq!(read(TraceEnvelope::Enveloped, Some("why")), expected);
+            assert_eq!(to_json(TraceEnvelope::TempoV2, Some("why")), expected);
         }
     }
 

@@ -2,23 +2,23 @@
 //! Prometheus API.
 
 use percent_encoding::percent_decode;
-use tricord_model::units_ms;
+use tricord_model::parse_duration_ms;
 use tricord_proxy_engine::Error;
 
 /// The name-value pairs of a request. Pairs from the form body precede pairs from the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Params(Vec<(String, String)>);
+pub struct RequestParams(Vec<(String, String)>);
 
 /// The earliest time that a parameter can specify, in Unix milliseconds.
 pub const MIN_TIME_MS: i64 = i64::MIN / 4;
 /// The latest time that a parameter can specify, in Unix milliseconds.
 pub const MAX_TIME_MS: i64 = i64::MAX / 4;
 
-impl Params {
+impl RequestParams {
     /// Parses and concatenates URL-encoded inputs such as `a=b&c=d`.
     #[must_use]
-    pub fn parse(texts: &[&[u8]]) -> Self {
-        Self(texts.iter().flat_map(|text| decode_pairs(text)).collect())
+    pub fn parse(inputs: &[&[u8]]) -> Self {
+        Self(inputs.iter().flat_map(|text| decode_pairs(text)).collect())
     }
 
     /// Combines the decoded pairs of a form with a URL-encoded query string.
@@ -46,7 +46,7 @@ impl Params {
     pub fn time(&self, name: &str) -> Result<Option<i64>, Error> {
         match self.get(name) {
             "" => Ok(None),
-            text => parse_time(text).map(Some).map_err(|why| Error::parameter(name, why)),
+            text => parse_time(text).map(Some).map_err(|reason| Error::invalid_parameter(name, reason)),
         }
     }
 
@@ -55,7 +55,7 @@ impl Params {
     /// # Errors
     /// [`Error::BadData`] if the value is missing or not a valid time.
     pub fn required_time(&self, name: &str) -> Result<i64, Error> {
-        parse_time(self.get(name)).map_err(|why| Error::parameter(name, why))
+        parse_time(self.get(name)).map_err(|reason| Error::invalid_parameter(name, reason))
     }
 
     /// Parses a duration parameter in milliseconds. Returns `None` if it is not set.
@@ -65,7 +65,7 @@ impl Params {
     pub fn duration(&self, name: &str) -> Result<Option<i64>, Error> {
         match self.get(name) {
             "" => Ok(None),
-            text => parse_duration(text).map(Some).map_err(|why| Error::parameter(name, why)),
+            text => parse_duration(text).map(Some).map_err(|reason| Error::invalid_parameter(name, reason)),
         }
     }
 
@@ -78,8 +78,8 @@ impl Params {
             "" => Ok(0),
             text => match text.parse::<i64>() {
                 Ok(count) if count >= 0 => Ok(count as u64),
-                Ok(_) => Err(Error::parameter(name, format!("{name} must be non-negative"))),
-                Err(_) => Err(Error::parameter(name, format!("cannot parse {text:?} to a number"))),
+                Ok(_) => Err(Error::invalid_parameter(name, format!("{name} must be non-negative"))),
+                Err(_) => Err(Error::invalid_parameter(name, format!("cannot parse {text:?} to a number"))),
             },
         }
     }
@@ -89,11 +89,14 @@ impl Params {
 pub(super) fn decode_pairs(text: &[u8]) -> impl Iterator<Item = (String, String)> {
     text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()).map(|pair| {
         let mut sides = pair.splitn(2, |byte| *byte == b'=');
-        (decode(sides.next().unwrap_or_default()), decode(sides.next().unwrap_or_default()))
+        (
+            decode_component(sides.next().unwrap_or_default()),
+            decode_component(sides.next().unwrap_or_default()),
+        )
     })
 }
 
-fn decode(text: &[u8]) -> String {
+fn decode_component(text: &[u8]) -> String {
     let spaced: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
     percent_decode(&spaced).decode_utf8_lossy().into_owned()
 }
@@ -111,17 +114,17 @@ fn parse_time(text: &str) -> Result<i64, String> {
         // The minimum and maximum times as Prometheus clients format them.
         "-292273086-05-16T16:47:06Z" => Ok(MIN_TIME_MS),
         "292277025-08-18T07:12:54.999999999Z" => Ok(MAX_TIME_MS),
-        _ => rfc3339_ms(text).ok_or_else(|| format!("cannot parse {text:?} to a valid timestamp")),
+        _ => parse_rfc3339_ms(text).ok_or_else(|| format!("cannot parse {text:?} to a valid timestamp")),
     }
 }
 
-fn rfc3339_ms(text: &str) -> Option<i64> {
-    rfc3339(text).map(jiff::Timestamp::as_millisecond)
+fn parse_rfc3339_ms(text: &str) -> Option<i64> {
+    parse_rfc3339(text).map(jiff::Timestamp::as_millisecond)
 }
 
 /// Parses a time such as `2026-11-22T01:02:03.5Z`. Also accepts a space instead of the `+` of an offset such
 /// as `+02:00`, because an unescaped `+` in a URL decodes to a space.
-pub(super) fn rfc3339(text: &str) -> Option<jiff::Timestamp> {
+pub(super) fn parse_rfc3339(text: &str) -> Option<jiff::Timestamp> {
     text.parse().or_else(|_| text.replace(' ', "+").parse()).ok()
 }
 
@@ -137,7 +140,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
         }
         return Ok(millis as i64);
     }
-    let ms = units_ms(text).and_then(|ms| i64::try_from(ms).ok());
+    let ms = parse_duration_ms(text).and_then(|ms| i64::try_from(ms).ok());
     ms.ok_or_else(|| format!("cannot parse {text:?} to a valid duration"))
 }
 
@@ -146,15 +149,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_are_decoded() {
-        let params = Params::parse(&[b"query=a%2Bb+c&match[]=x", b"match%5B%5D=y&bad=%zz&empty"]);
+    fn decodes_url_encoded_pairs() {
+        let params = RequestParams::parse(&[b"query=a%2Bb+c&match[]=x", b"match%5B%5D=y&bad=%zz&empty"]);
         assert_eq!(params.get("query"), "a+b c");
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["x", "y"]);
         assert_eq!((params.get("bad"), params.get("empty"), params.get("none")), ("%zz", "", ""));
     }
 
     #[test]
-    fn times_are_seconds_or_rfc3339() {
+    fn parses_seconds_and_rfc3339_times() {
         for (text, expected) in [
             ("1435781451.781", Some(1_435_781_451_781)),
             ("-1.5", Some(-1500)),
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_seconds_or_units() {
+    fn parses_seconds_and_unit_durations() {
         for (text, expected) in [
             ("15", Some(15_000)),
             ("0.5", Some(500)),

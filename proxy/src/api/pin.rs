@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use tricord_model::Deletion;
+use tricord_model::DeletionSpec;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
 use tricord_runtime::now_ms;
@@ -14,24 +14,27 @@ use crate::state::Proxy;
 
 /// Pins the traces that match `q` and have a span that starts between `start` and `end`. `end` defaults to
 /// now.
-pub(super) async fn pin(
+pub(super) async fn pin_traces(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<StatusCode, ErrorReply> {
-    let (tenant, query) = (context.tenants.only()?, context.params.get("q"));
+    let (tenant, query) = (context.tenants.single()?, context.params.get("q"));
     match tricord_traceql::parse(query) {
         Ok(parsed) if matches!(parsed.body, Body::Spans(_)) => {}
-        Ok(_) => return Err(Error::parameter("q", "the query must find traces, and it makes series").into()),
-        Err(error) => return Err(Error::parameter("q", error).into()),
+        Ok(_) => {
+            return Err(Error::invalid_parameter("q", "expected a trace search, not a metrics query").into());
+        }
+        Err(error) => return Err(Error::invalid_parameter("q", error).into()),
     }
     let start_ms = context.params.time("start")?;
-    let start_ms = start_ms.ok_or_else(|| Error::parameter("start", "say from when on"))?;
+    let start_ms = start_ms.ok_or_else(|| Error::invalid_parameter("start", "a start time is required"))?;
     let end_ms = context.params.time("end")?.unwrap_or_else(now_ms);
     if end_ms < start_ms {
-        return Err(Error::parameter("end", "end must not be before start").into());
+        return Err(Error::invalid_parameter("end", "end must not be before start").into());
     }
-    let pins = Deletion { start_ms, end_ms, pins: Some(query.to_owned()), ..Deletion::default() };
+    let pins =
+        DeletionSpec { start_ms, end_ms, pin_query: Some(query.to_owned()), ..DeletionSpec::default() };
     delete(proxy.engine(), tenant, &pins).await?;
-    tracing::info!(%tenant, start_ms, end_ms, query, "traces are pinned");
+    tracing::info!(%tenant, start_ms, end_ms, query, "pinned traces");
     Ok(StatusCode::NO_CONTENT)
 }

@@ -15,55 +15,58 @@ use axum::Router;
 use axum::routing::{get, post};
 
 use super::fallback::not_found;
-use super::rules::{RuleRoutes, state_of_rules};
+use super::rules::{RuleRoutes, rule_state_routes};
 use crate::state::Proxy;
 
 /// Returns the routes under `base`, such as `/api/v1`. The paths are prefixed instead of nested, because
 /// nesting builds a new URI for each request.
 pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
-    let can_change = rules.is_some_and(|rules| rules.can_change);
-    let at = |path: &str| format!("{base}{path}");
+    let can_change_rules = rules.is_some_and(|rules| rules.is_editable);
+    let full_path = |path: &str| format!("{base}{path}");
     Router::new()
-        .nest(base, state_of_rules(rules))
-        .route(&at("/query"), get(query::instant).post(query::instant))
-        .route(&at("/query_range"), get(query::range).post(query::range))
-        .route(&at("/query_exemplars"), get(metadata::exemplars).post(metadata::exemplars))
-        .route(&at("/format_query"), get(query::format).post(query::format))
-        .route(&at("/parse_query"), get(query::parsed).post(query::parsed))
-        .route(&at("/explain"), get(explain::explain).post(explain::explain))
-        .route(&at("/series"), get(series::series).post(series::series))
-        .route(&at("/labels"), get(series::names).post(series::names))
-        .route(&at("/label/{name}/values"), get(series::values))
-        .route(&at("/metadata"), get(metadata::metadata))
-        .route(&at("/cardinality/label_names"), get(cardinality::label_names).post(cardinality::label_names))
+        .nest(base, rule_state_routes(rules))
+        .route(&full_path("/query"), get(query::instant_query).post(query::instant_query))
+        .route(&full_path("/query_range"), get(query::range_query).post(query::range_query))
+        .route(&full_path("/query_exemplars"), get(metadata::exemplars).post(metadata::exemplars))
+        .route(&full_path("/format_query"), get(query::format_query).post(query::format_query))
+        .route(&full_path("/parse_query"), get(query::parse_query).post(query::parse_query))
+        .route(&full_path("/explain"), get(explain::explain).post(explain::explain))
+        .route(&full_path("/series"), get(series::series).post(series::series))
+        .route(&full_path("/labels"), get(series::label_names).post(series::label_names))
+        .route(&full_path("/label/{name}/values"), get(series::label_values))
+        .route(&full_path("/metadata"), get(metadata::metadata))
         .route(
-            &at("/cardinality/label_values"),
+            &full_path("/cardinality/label_names"),
+            get(cardinality::label_names).post(cardinality::label_names),
+        )
+        .route(
+            &full_path("/cardinality/label_values"),
             get(cardinality::label_values).post(cardinality::label_values),
         )
         .route(
-            &at("/cardinality/active_series"),
+            &full_path("/cardinality/active_series"),
             get(cardinality::active_series).post(cardinality::active_series),
         )
-        .route(&at("/targets"), get(status::targets))
-        .route(&at("/targets/metadata"), get(status::empty_list))
-        .route(&at("/scrape_pools"), get(status::scrape_pools))
-        .route(&at("/features"), get(status::features))
-        .route(&at("/status/cluster"), get(status::cluster))
-        .route(&at("/status/buildinfo"), get(move || status::buildinfo(can_change)))
-        .route(&at("/status/config"), get(status::config))
-        .route(&at("/status/runtimeinfo"), get(status::runtimeinfo))
-        .route(&at("/status/tsdb"), get(status::tsdb))
-        .route(&at("/status/walreplay"), get(status::walreplay))
-        .route(&at("/read"), post(read::read))
-        .route(&at("/admin/tsdb/delete_series"), post(admin::delete_series).put(admin::delete_series))
+        .route(&full_path("/targets"), get(status::targets))
+        .route(&full_path("/targets/metadata"), get(status::targets_metadata))
+        .route(&full_path("/scrape_pools"), get(status::scrape_pools))
+        .route(&full_path("/features"), get(status::features))
+        .route(&full_path("/status/cluster"), get(status::cluster_status))
+        .route(&full_path("/status/buildinfo"), get(move || status::buildinfo(can_change_rules)))
+        .route(&full_path("/status/config"), get(status::config))
+        .route(&full_path("/status/runtimeinfo"), get(status::runtimeinfo))
+        .route(&full_path("/status/tsdb"), get(status::tsdb_status))
+        .route(&full_path("/status/walreplay"), get(status::walreplay))
+        .route(&full_path("/read"), post(read::handle_remote_read))
+        .route(&full_path("/admin/tsdb/delete_series"), post(admin::delete_series).put(admin::delete_series))
         .route(
-            &at("/admin/tsdb/clean_tombstones"),
+            &full_path("/admin/tsdb/clean_tombstones"),
             post(admin::clean_tombstones).put(admin::clean_tombstones),
         )
-        .route(&at("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
-        .route(&at("/admin/flush"), post(admin::flush))
-        .route(&at("/admin/merge"), post(admin::merge))
+        .route(&full_path("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
+        .route(&full_path("/admin/flush"), post(admin::flush))
+        .route(&full_path("/admin/merge"), post(admin::compact))
         // All other paths get a 404. This includes `status/flags`: if it responded, Grafana would mistake
         // Tricord for another product.
-        .route(&at("/{*rest}"), get(not_found).post(not_found))
+        .route(&full_path("/{*rest}"), get(not_found).post(not_found))
 }

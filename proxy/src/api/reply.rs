@@ -7,51 +7,51 @@ use axum::response::{IntoResponse, Response};
 use tricord_promql::value::Annotations;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingShard, missing_text, shard_ranges};
+use tricord_proxy_engine::scatter::{MissingShard, describe_missing, format_shard_ranges};
 
 use crate::http_status::HttpStatus;
-use crate::outgoing::{self, Parts, chain, whole};
-use crate::render::{Envelope, error_envelope};
+use crate::outgoing::{self, BodyWriter, bytes_writer, chain};
+use crate::render::{SuccessEnvelope, error_envelope};
 
 /// Lists the shards that are missing from a response.
-const MISSING_HEADER: &str = "x-tricord-missing-shards";
+const MISSING_SHARDS_HEADER: &str = "x-tricord-missing-shards";
 /// Lists the shards whose newest writes may be missing from a response.
-const BEHIND_HEADER: &str = "x-tricord-behind-shards";
+const STALE_SHARDS_HEADER: &str = "x-tricord-behind-shards";
 /// Contains the number of spans omitted from truncated traces.
-const LEFT_OUT_HEADER: &str = "x-tricord-missing-spans";
+const MISSING_SPANS_HEADER: &str = "x-tricord-missing-spans";
 /// Prometheus' warning for a list that was truncated by `limit`.
-const TRUNCATED: &str = "results truncated due to limit";
+const TRUNCATION_WARNING: &str = "results truncated due to limit";
 
 /// A successful response in the Prometheus JSON envelope.
-pub(crate) struct Reply {
+pub(crate) struct JsonReply {
     /// Writes the JSON of the envelope's `data` field.
-    pub(crate) data: Parts,
+    pub(crate) data: BodyWriter,
     /// Whether `data` is an object that is sent without the envelope. It then has no closing brace, so that
     /// warnings and infos can be appended to it.
     pub(crate) is_bare: bool,
     /// The permit and memory that are held until the response has been sent.
-    pub(crate) held: QueryResources,
+    pub(crate) resources: QueryResources,
     /// Warnings and infos.
     pub(crate) annotations: Annotations,
     /// Shards that have no live replica, are corrupt, or may be stale.
     pub(crate) missing: Vec<MissingShard>,
 }
 
-impl Default for Reply {
+impl Default for JsonReply {
     fn default() -> Self {
-        Self::parts(whole(Vec::new()), QueryResources::default())
+        Self::streamed(bytes_writer(Vec::new()), QueryResources::default())
     }
 }
 
-impl Reply {
+impl JsonReply {
     /// Creates a reply from rendered JSON.
     pub(crate) fn new(data: Vec<u8>) -> Self {
-        Self::parts(whole(data), QueryResources::default())
+        Self::streamed(bytes_writer(data), QueryResources::default())
     }
 
     /// Creates a reply whose data is rendered while it is sent.
-    pub(crate) fn parts(data: Parts, held: QueryResources) -> Self {
-        Self { data, is_bare: false, held, annotations: Annotations::default(), missing: vec![] }
+    pub(crate) fn streamed(data: BodyWriter, resources: QueryResources) -> Self {
+        Self { data, is_bare: false, resources, annotations: Annotations::default(), missing: vec![] }
     }
 
     /// Creates a reply from a JSON value.
@@ -61,37 +61,41 @@ impl Reply {
 
     /// Creates a reply with the fields of `value` at the top level, as in Mimir's own APIs. `value` must be
     /// an object.
-    pub(crate) fn fields(value: &serde_json::Value) -> Self {
+    pub(crate) fn without_envelope(value: &serde_json::Value) -> Self {
         let mut text = value.to_string().into_bytes();
         text.pop();
         Self { is_bare: true, ..Self::new(text) }
     }
 
     /// Adds the truncation warning if `is_truncated` is set.
-    pub(crate) fn truncated(mut self, truncated: bool) -> Self {
-        if truncated {
-            self.annotations.warnings.insert(TRUNCATED.to_owned());
+    pub(crate) fn with_truncation(mut self, is_truncated: bool) -> Self {
+        if is_truncated {
+            self.annotations.warnings.insert(TRUNCATION_WARNING.to_owned());
         }
         self
     }
 
     /// Adds `warning`, if there is one.
-    pub(crate) fn warned(mut self, warning: Option<String>) -> Self {
+    pub(crate) fn with_warning(mut self, warning: Option<String>) -> Self {
         self.annotations.warnings.extend(warning);
         self
     }
 
     /// Reports missing shards in a warning and in headers. Fails instead if a shard is missing and
     /// `deny_partial` is set.
-    pub(crate) fn missing(mut self, mut missing: Vec<MissingShard>, deny: bool) -> Result<Self, Error> {
+    pub(crate) fn with_missing_shards(
+        mut self,
+        mut missing: Vec<MissingShard>,
+        deny_partial: bool,
+    ) -> Result<Self, Error> {
         // A reply may combine several lookups, each of which reports the same shards.
         missing.sort_unstable();
         missing.dedup();
         if !missing.is_empty() {
-            if deny {
-                return Err(Error::Unavailable(missing_text(&missing)));
+            if deny_partial {
+                return Err(Error::Unavailable(describe_missing(&missing)));
             }
-            self.annotations.warnings.insert(missing_text(&missing));
+            self.annotations.warnings.insert(describe_missing(&missing));
             self.missing = missing;
         }
         Ok(self)
@@ -99,53 +103,58 @@ impl Reply {
 }
 
 /// Sets the headers that list missing and possibly stale shards.
-pub(super) fn name_missing(headers: &mut HeaderMap, missing: &[MissingShard]) {
-    let named =
-        [(MISSING_HEADER, MissingShard::numbers(missing)), (BEHIND_HEADER, MissingShard::behind(missing))];
-    for (name, shards) in named.into_iter().filter(|(_, shards)| !shards.is_empty()) {
-        if let Ok(value) = HeaderValue::from_str(&shard_ranges(&shards, ",")) {
+pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[MissingShard]) {
+    let shards_by_header = [
+        (MISSING_SHARDS_HEADER, MissingShard::unavailable_ids(missing)),
+        (STALE_SHARDS_HEADER, MissingShard::stale_ids(missing)),
+    ];
+    for (name, shards) in shards_by_header.into_iter().filter(|(_, shards)| !shards.is_empty()) {
+        if let Ok(value) = HeaderValue::from_str(&format_shard_ranges(&shards, ",")) {
             headers.insert(name, value);
         }
     }
 }
 
 /// Sets the header with the number of omitted spans, unless it is zero.
-pub(super) fn name_left_out(headers: &mut HeaderMap, spans: u64) {
+pub(super) fn set_missing_spans_header(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
-        headers.insert(LEFT_OUT_HEADER, HeaderValue::from(spans));
+        headers.insert(MISSING_SPANS_HEADER, HeaderValue::from(spans));
     }
 }
 
-fn json(status: StatusCode, body: Body) -> Response {
+fn json_response(status: StatusCode, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-impl IntoResponse for Reply {
+impl IntoResponse for JsonReply {
     fn into_response(self) -> Response {
-        let envelope = Envelope { warnings: self.annotations.warnings, infos: self.annotations.infos };
-        let begin = if self.is_bare { &b""[..] } else { Envelope::BEGIN };
-        let text = chain(whole(begin.to_vec()), chain(self.data, whole(envelope.end())));
-        let body = match outgoing::body(text, self.held) {
+        let envelope = SuccessEnvelope { warnings: self.annotations.warnings, infos: self.annotations.infos };
+        let prefix = if self.is_bare { &b""[..] } else { SuccessEnvelope::PREFIX };
+        let writer = chain(bytes_writer(prefix.to_vec()), chain(self.data, bytes_writer(envelope.suffix())));
+        let body = match outgoing::build_body(writer, self.resources) {
             Ok(body) => body,
-            Err(error) => return respond(&error),
+            Err(error) => return error_response(&error),
         };
-        let mut response = json(StatusCode::OK, body);
-        name_missing(response.headers_mut(), &self.missing);
+        let mut response = json_response(StatusCode::OK, body);
+        set_missing_shard_headers(response.headers_mut(), &self.missing);
         response
     }
 }
 
 /// Renders an error in the Prometheus envelope.
-pub(crate) fn respond(error: &Error) -> Response {
+pub(crate) fn error_response(error: &Error) -> Response {
     let status = StatusCode::from_u16(error.kind().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    with_retry_after(error, json(status, Body::from(error_envelope(error))))
+    with_retry_after(error, json_response(status, Body::from(error_envelope(error))))
 }
 
 /// Renders an error for a tracing API. `body` creates the body in that API's format.
-pub(super) fn respond_trace<B: IntoResponse>(error: &Error, body: impl FnOnce(StatusCode) -> B) -> Response {
+pub(super) fn trace_error_response<B: IntoResponse>(
+    error: &Error,
+    body: impl FnOnce(StatusCode) -> B,
+) -> Response {
     let status = match error.kind().status() {
         // Tempo and Jaeger do not use 422. They report a query that cannot be executed as a bad request.
         422 => StatusCode::BAD_REQUEST,
@@ -172,7 +181,7 @@ impl From<Error> for ErrorReply {
 
 impl IntoResponse for ErrorReply {
     fn into_response(self) -> Response {
-        respond(&self.0)
+        error_response(&self.0)
     }
 }
 
@@ -184,26 +193,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_shards_are_named_or_denied() {
+    fn reports_missing_shards_or_fails_if_partial_results_are_denied() {
         let missing = [17, 3, 17].map(|shard| MissingShard::from(ShardId(shard))).to_vec();
-        let text = "partial answer: shards 3, 17 have no live replica";
-        let reply = Reply::new(b"[]".to_vec()).missing(missing.clone(), false).unwrap();
+        let text = "partial result: shards 3, 17 have no live replica";
+        let reply = JsonReply::new(b"[]".to_vec()).with_missing_shards(missing.clone(), false).unwrap();
         assert!(reply.annotations.warnings.contains(text));
-        assert_eq!(reply.into_response().headers()[MISSING_HEADER], "3,17");
-        let error = Reply::default().missing(missing, true).err().unwrap();
+        assert_eq!(reply.into_response().headers()[MISSING_SHARDS_HEADER], "3,17");
+        let error = JsonReply::default().with_missing_shards(missing, true).err().unwrap();
         assert_eq!((error.kind().status(), error.to_string()), (503, text.to_owned()));
         let missing = |shard| MissingShard::from(ShardId(shard));
-        assert_eq!(missing_text(&[missing(1)]), "partial answer: shard 1 has no live replica");
-        let damaged = MissingShard { why: MissingReason::Damaged, ..missing(0) };
-        let text = "partial answer: shard 1 has no live replica, shard 0 is damaged on its live replicas";
-        assert_eq!(missing_text(&[missing(1), damaged]), text);
-        let behind = MissingShard { why: MissingReason::PossiblyStale, ..missing(7) };
+        assert_eq!(describe_missing(&[missing(1)]), "partial result: shard 1 has no live replica");
+        let corrupt = MissingShard { reason: MissingReason::Corrupt, ..missing(0) };
+        let text = "partial result: shard 1 has no live replica, shard 0 is corrupt on all live replicas";
+        assert_eq!(describe_missing(&[missing(1), corrupt]), text);
+        let stale = MissingShard { reason: MissingReason::PossiblyStale, ..missing(7) };
         let mut headers = HeaderMap::new();
-        name_missing(&mut headers, &[missing(1), damaged, behind]);
-        assert_eq!([MISSING_HEADER, BEHIND_HEADER].map(|name| headers[name].to_str().unwrap()), ["0-1", "7"]);
-        let text = "partial answer: shard 7 may lack the newest writes, as too few replicas are left";
-        assert_eq!(missing_text(&[behind]), text);
+        set_missing_shard_headers(&mut headers, &[missing(1), corrupt, stale]);
+        assert_eq!(
+            [MISSING_SHARDS_HEADER, STALE_SHARDS_HEADER].map(|name| headers[name].to_str().unwrap()),
+            ["0-1", "7"]
+        );
+        let text =
+            "partial result: shard 7 may be missing the newest writes because too few replicas are live";
+        assert_eq!(describe_missing(&[stale]), text);
         let many = (0..64).chain([66]).map(missing).collect::<Vec<_>>();
-        assert_eq!(missing_text(&many), "partial answer: shards 0-63, 66 have no live replica");
+        assert_eq!(describe_missing(&many), "partial result: shards 0-63, 66 have no live replica");
     }
 }

@@ -5,46 +5,46 @@ use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::MissingShard;
 
-use super::reply::{name_left_out, name_missing, respond};
-use crate::outgoing::{self, Parts, whole};
+use super::reply::{error_response, set_missing_shard_headers, set_missing_spans_header};
+use crate::outgoing::{self, BodyWriter, bytes_writer};
 
 /// A successful response without the Prometheus envelope.
 pub(super) struct ApiResponse {
     pub(super) content_type: &'static str,
-    pub(super) body: Parts,
+    pub(super) body: BodyWriter,
     /// Shards that are missing from the response, or possibly stale in it.
     pub(super) missing: Vec<MissingShard>,
     /// The number of spans omitted from truncated traces.
-    pub(super) left_out: u64,
+    pub(super) omitted_spans: u64,
     /// The permit and memory that are held until the response has been sent.
-    held: QueryResources,
+    resources: QueryResources,
 }
 
 impl Default for ApiResponse {
     fn default() -> Self {
-        Self::parts("", whole(Vec::new()))
+        Self::streamed("", bytes_writer(Vec::new()))
     }
 }
 
 impl ApiResponse {
     pub(super) fn json(value: &serde_json::Value) -> Self {
-        Self::parts("application/json", whole(value.to_string().into_bytes()))
+        Self::streamed("application/json", bytes_writer(value.to_string().into_bytes()))
     }
 
     /// Creates a response whose body is rendered while it is sent.
-    pub(super) fn parts(content_type: &'static str, body: Parts) -> Self {
-        Self { content_type, body, missing: vec![], left_out: 0, held: QueryResources::default() }
+    pub(super) fn streamed(content_type: &'static str, body: BodyWriter) -> Self {
+        Self { content_type, body, missing: vec![], omitted_spans: 0, resources: QueryResources::default() }
     }
 
     /// Keeps the resources of `queries` until the response has been sent.
-    pub(super) fn holding(mut self, queries: impl Into<QueryResources>) -> Self {
-        self.held = queries.into();
+    pub(super) fn with_resources(mut self, queries: impl Into<QueryResources>) -> Self {
+        self.resources = queries.into();
         self
     }
 
     /// Sets the number of spans omitted from truncated traces.
-    pub(super) fn leaving_out(mut self, spans: u64) -> Self {
-        self.left_out = spans;
+    pub(super) fn with_omitted_spans(mut self, spans: u64) -> Self {
+        self.omitted_spans = spans;
         self
     }
 
@@ -56,15 +56,15 @@ impl ApiResponse {
 
 impl IntoResponse for ApiResponse {
     fn into_response(self) -> Response {
-        let body = match outgoing::body(self.body, self.held) {
+        let body = match outgoing::build_body(self.body, self.resources) {
             Ok(body) => body,
-            Err(error) => return respond(&error),
+            Err(error) => return error_response(&error),
         };
         let mut response = Response::new(body);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
-        name_missing(headers, &self.missing);
-        name_left_out(headers, self.left_out);
+        set_missing_shard_headers(headers, &self.missing);
+        set_missing_spans_header(headers, self.omitted_spans);
         response
     }
 }

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::get;
 use serde_json::json;
 
-use super::reply::Reply;
+use super::reply::JsonReply;
 use crate::state::Proxy;
 
 /// The routes of a ruler in this process.
@@ -14,11 +14,11 @@ pub struct RuleRoutes {
     /// Loki's rule group API, relative to `/loki/api/v1/rules`.
     pub loki: Router,
     /// Whether rule groups can be changed over HTTP. Grafana checks this before it offers editing.
-    pub can_change: bool,
+    pub is_editable: bool,
 }
 
 /// Returns the routes that list rules, alerts and Alertmanagers, relative to `/api/v1`.
-pub(super) fn state_of_rules(rules: Option<&RuleRoutes>) -> Router<Proxy> {
+pub(super) fn rule_state_routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
     match rules {
         Some(rules) => rules.state.clone().with_state(()),
         None => Router::new()
@@ -29,16 +29,16 @@ pub(super) fn state_of_rules(rules: Option<&RuleRoutes>) -> Router<Proxy> {
 }
 
 /// `GET /alertmanagers`
-async fn alertmanagers() -> Reply {
-    Reply::json(&json!({ "activeAlertmanagers": [], "droppedAlertmanagers": [] }))
+async fn alertmanagers() -> JsonReply {
+    JsonReply::json(&json!({ "activeAlertmanagers": [], "droppedAlertmanagers": [] }))
 }
 
 /// `GET /rules`
-async fn rule_groups() -> Reply {
-    Reply::json(&json!({ "groups": [] }))
+async fn rule_groups() -> JsonReply {
+    JsonReply::json(&json!({ "groups": [] }))
 }
 
 /// `GET /alerts`
-async fn alerts() -> Reply {
-    Reply::json(&json!({ "alerts": [] }))
+async fn alerts() -> JsonReply {
+    JsonReply::json(&json!({ "alerts": [] }))
 }

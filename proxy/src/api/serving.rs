@@ -21,11 +21,11 @@ use tower::util::MapResponse;
 use tower::{Layer, Service};
 use tower_http::compression::Compression;
 use tower_http::cors::CorsLayer;
-use tricord_http_server::Cors;
+use tricord_http_server::CorsPolicy;
 use tricord_model::Tenant;
 use tricord_runtime::{FairScheduler, fair_scheduler};
 
-use super::reply::respond;
+use super::reply::error_response;
 use crate::panics::{guard_body, record_panic};
 
 /// Wraps `routes` in middleware that:
@@ -33,14 +33,14 @@ use crate::panics::{guard_body, record_panic};
 /// - counts panics and converts them to error responses;
 /// - compresses responses for clients that accept gzip;
 /// - applies the CORS policy.
-pub(super) fn around(
+pub(super) fn with_middleware(
     routes: Router,
     scheduler: FairScheduler,
     cors: Option<CorsLayer>,
     panics: Counter,
 ) -> Router {
     let cors = cors.map(Arc::new);
-    routes.layer(layer_fn(move |route| Serving {
+    routes.layer(layer_fn(move |route| ProxyMiddleware {
         route: Compression::new(MapResponse::new(route, fuse_body as FuseBodyFn)).gzip(true),
         scheduler: scheduler.clone(),
         cors: cors.clone(),
@@ -57,14 +57,14 @@ fn fuse_body(response: Response) -> Response<Fuse<Body>> {
 }
 
 #[derive(Clone)]
-struct Serving {
+struct ProxyMiddleware {
     route: Compression<MapResponse<Route, FuseBodyFn>>,
     cors: Option<Arc<CorsLayer>>,
     panics: Counter,
     scheduler: FairScheduler,
 }
 
-impl Service<Request> for Serving {
+impl Service<Request> for ProxyMiddleware {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;
@@ -74,26 +74,26 @@ impl Service<Request> for Serving {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let is_of_page =
+        let is_cors_request =
             || request.headers().contains_key(header::ORIGIN) || request.method() == Method::OPTIONS;
-        if let Some(cors) = self.cors.as_ref().filter(|_| is_of_page()) {
+        if let Some(cors) = self.cors.as_ref().filter(|_| is_cors_request()) {
             return Box::pin(cors.layer(Self { cors: None, ..self.clone() }).call(request));
         }
-        let (varies, tenant) =
+        let (needs_vary_header, tenant) =
             (self.cors.is_some(), request.headers().get(Tenant::HEADER).and_then(|name| name.to_str().ok()));
         let (tenant, panics) =
             (self.scheduler.context(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
         let body_panics = panics.clone();
-        let answer = self.route.call(request).map_ok(move |mut answer| {
-            if varies {
-                answer.headers_mut().append(header::VARY, Cors::VARY);
+        let response = self.route.call(request).map_ok(move |mut response| {
+            if needs_vary_header {
+                response.headers_mut().append(header::VARY, CorsPolicy::VARY);
             }
-            answer.map(|body| guard_body(Body::new(body), body_panics))
+            response.map(|body| guard_body(Body::new(body), body_panics))
         });
-        let answer = AssertUnwindSafe(answer)
+        let response = AssertUnwindSafe(response)
             .catch_unwind()
-            .unwrap_or_else(move |panic| Ok(respond(&record_panic(&*panic, &panics))));
-        Box::pin(fair_scheduler::with_tenant(tenant, answer))
+            .unwrap_or_else(move |panic| Ok(error_response(&record_panic(&*panic, &panics))));
+        Box::pin(fair_scheduler::with_tenant(tenant, response))
     }
 }
 
@@ -116,8 +116,12 @@ mod tests {
             Body::from_stream(chunks.map(Ok::<_, Infallible>))
         };
         let panics: Counter = Counter::default();
-        let router =
-            around(Router::new().route("/", get(handler)), FairScheduler::new(), None, panics.clone());
+        let router = with_middleware(
+            Router::new().route("/", get(handler)),
+            FairScheduler::new(),
+            None,
+            panics.clone(),
+        );
         let request = Request::builder().uri("/").header(header::ACCEPT_ENCODING, encoding);
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), encoding == "gzip");
@@ -126,13 +130,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_streamed_body_is_not_polled_after_its_end() {
+    async fn streamed_body_is_not_polled_after_end() {
         check("identity", false).await;
         check("gzip", false).await;
     }
 
     #[tokio::test]
-    async fn a_panic_in_a_streamed_body_is_counted_and_fails_the_body() {
+    async fn panic_in_streamed_body_is_counted_and_fails_body() {
         check("identity", true).await;
         check("gzip", true).await;
     }

@@ -7,7 +7,7 @@ use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Error, QueryContext};
 
 use super::context::RequestContext;
-use super::reply::Reply;
+use super::reply::JsonReply;
 use super::response::ApiResponse;
 use crate::state::Proxy;
 
@@ -16,7 +16,7 @@ pub(super) trait MaybePartial {
     fn is_partial(&self) -> bool;
 }
 
-impl MaybePartial for Reply {
+impl MaybePartial for JsonReply {
     fn is_partial(&self) -> bool {
         !self.missing.is_empty()
     }
@@ -24,25 +24,28 @@ impl MaybePartial for Reply {
 
 impl MaybePartial for ApiResponse {
     fn is_partial(&self) -> bool {
-        !self.missing.is_empty() || self.left_out > 0
+        !self.missing.is_empty() || self.omitted_spans > 0
     }
 }
 
 impl Proxy {
     /// Returns the context for a PromQL query or a lookup. It allows partial results, because a reply may
-    /// combine several results: [`Reply::missing`] applies `partial_response` to all of them.
+    /// combine several results: [`JsonReply::missing`] applies `partial_response` to all of them.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
         self.engine().context(context.tenants.clone(), context.now_ms).with_partial_results(true)
     }
 
     /// Waits for a permit to query logs.
-    pub(super) async fn logs(&self, context: &RequestContext) -> Result<LogQueryExecutor<'_>, Error> {
+    pub(super) async fn start_log_query(
+        &self,
+        context: &RequestContext,
+    ) -> Result<LogQueryExecutor<'_>, Error> {
         let context = self.query_context(context).with_partial_results(!context.denies_partial());
         LogQueryExecutor::start(self.engine(), context).await
     }
 
     /// Waits for a permit to query spans.
-    pub(super) async fn span_queries(
+    pub(super) async fn start_trace_query(
         &self,
         context: &RequestContext,
     ) -> Result<TraceQueryExecutor<'_>, Error> {
@@ -63,7 +66,7 @@ impl Proxy {
             Ok(_) => "ok",
             Err(error) => error.kind().as_str(),
         };
-        self.count(kind, outcome, started);
+        self.record_query(kind, outcome, started);
         result
     }
 }

@@ -26,7 +26,7 @@ use tricord_proxy_engine::Error;
 use super::context::RequestContext;
 use super::response::ApiResponse;
 use crate::state::Proxy;
-use error::Failure;
+use error::TempoError;
 
 /// Returns the routes, relative to `/tempo`.
 pub(super) fn routes() -> Router<Proxy> {
@@ -43,16 +43,16 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/search/tag/{tag}/values", get(tags::values_v1))
         .route("/api/v2/search/tags", get(tags::tags_v2))
         .route("/api/v2/search/tag/{tag}/values", get(tags::values_v2))
-        .route("/{*rest}", get(unknown))
+        .route("/{*rest}", get(unknown_route))
 }
 
 /// Runs the request parsers and discards their results, for fuzzing.
-pub(super) fn read_parameters(context: &RequestContext) {
-    let _ = (search::read(context), metrics::range_grid(context), metrics::instant_grid(context));
+pub(super) fn parse_parameters(context: &RequestContext) {
+    let _ = (search::parse_search(context), metrics::range_grid(context), metrics::instant_grid(context));
 }
 
-async fn unknown(uri: Uri) -> Failure {
-    Failure(Error::NotFound(format!("there is no {}", uri.path())))
+async fn unknown_route(uri: Uri) -> TempoError {
+    TempoError(Error::NotFound(format!("unknown path {}", uri.path())))
 }
 
 async fn buildinfo() -> ApiResponse {

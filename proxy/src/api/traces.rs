@@ -1,6 +1,6 @@
 //! Trace ids, limits and names that the Tempo and Jaeger APIs share.
 
-use tricord_fragment::trace::Field;
+use tricord_fragment::trace::SpanField;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
@@ -8,25 +8,26 @@ use tricord_proxy_engine::traceql::SERVICE_NAME;
 /// Maximum number of traces that one search may request.
 pub(super) const MAX_TRACES: u64 = 10_000;
 /// Jaeger's placeholder name for spans without `service.name`.
-pub(super) const NO_SERVICE: &str = "OTLPResourceNoServiceName";
+pub(super) const MISSING_SERVICE_NAME: &str = "OTLPResourceNoServiceName";
 
 /// Parses a trace id of up to 32 hex digits. Shorter ids are padded with leading zeros.
 ///
 /// # Errors
 /// [`Error::BadData`] if `text` has another format, or is the invalid all-zero id.
-pub(super) fn trace_id(text: &str) -> Result<TraceId, Error> {
-    let wrong = || Error::BadData(format!("{text:?} is no trace id: give 16 or 32 hex digits"));
+pub(super) fn parse_trace_id(text: &str) -> Result<TraceId, Error> {
+    let invalid =
+        || Error::BadData(format!("invalid trace ID {text:?}: expected 16 or 32 hex digits, not all zero"));
     if text.is_empty() || text.len() > 32 {
-        return Err(wrong());
+        return Err(invalid());
     }
     let mut id = TraceId::default();
-    hex::decode_to_slice(format!("{text:0>32}"), &mut id.0).map_err(|_| wrong())?;
-    if id == TraceId::default() { Err(wrong()) } else { Ok(id) }
+    hex::decode_to_slice(format!("{text:0>32}"), &mut id.0).map_err(|_| invalid())?;
+    if id == TraceId::default() { Err(invalid()) } else { Ok(id) }
 }
 
 /// Returns the field that holds the service name.
-pub(super) fn service_field() -> Field {
-    Field::Resource(SERVICE_NAME.to_owned())
+pub(super) fn service_field() -> SpanField {
+    SpanField::Resource(SERVICE_NAME.to_owned())
 }
 
 #[cfg(test)]
@@ -34,14 +35,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_ids_are_padded_and_others_refused() {
-        let shown = |text: &str| trace_id(text).map(|id| id.to_string()).ok();
+    fn pads_short_ids_and_rejects_invalid_ids() {
+        let normalize = |text: &str| parse_trace_id(text).map(|id| id.to_string()).ok();
         let full = "4bf92f3577b34da6a3ce929d0e0e4736";
-        assert_eq!(shown(full).as_deref(), Some(full));
-        assert_eq!(shown("A3CE929D0E0E4736").as_deref(), Some("0000000000000000a3ce929d0e0e4736"));
-        assert_eq!(shown("f").as_deref(), Some("0000000000000000000000000000000f"));
-        for wrong in ["", "0", "xyz", "4bf92f3577b34da6a3ce929d0e0e47361", "ä"] {
-            assert_eq!(shown(wrong), None, "{wrong}");
+        assert_eq!(normalize(full).as_deref(), Some(full));
+        assert_eq!(normalize("A3CE929D0E0E4736").as_deref(), Some("0000000000000000a3ce929d0e0e4736"));
+        assert_eq!(normalize("f").as_deref(), Some("0000000000000000000000000000000f"));
+        for invalid in ["", "0", "xyz", "4bf92f3577b34da6a3ce929d0e0e47361", "ä"] {
+            assert_eq!(normalize(invalid), None, "{invalid}");
         }
     }
 }

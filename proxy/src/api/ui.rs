@@ -11,51 +11,53 @@ use super::fallback::not_found;
 use crate::state::Proxy;
 
 /// Restricts the page to resources from this listener, and forbids embedding it in a frame.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// An embedded file of the status page.
 #[derive(Clone, Copy)]
-struct File {
+struct StaticFile {
     path: &'static str,
     content_type: &'static str,
     text: &'static str,
 }
 
-const FILES: [File; 5] = [
-    File {
+const FILES: [StaticFile; 5] = [
+    StaticFile {
         path: "/ui/cluster",
         content_type: "text/html; charset=utf-8",
         text: include_str!("ui/cluster.html"),
     },
-    File {
+    StaticFile {
         path: "/ui/cluster.css",
         content_type: "text/css; charset=utf-8",
         text: include_str!("ui/cluster.css"),
     },
-    File {
+    StaticFile {
         path: "/ui/cluster.js",
         content_type: "text/javascript; charset=utf-8",
         text: include_str!("ui/cluster.js"),
     },
-    File {
+    StaticFile {
         path: "/ui/render.js",
         content_type: "text/javascript; charset=utf-8",
         text: include_str!("ui/render.js"),
     },
-    File { path: "/ui/icon.svg", content_type: "image/svg+xml", text: include_str!("ui/icon.svg") },
+    StaticFile { path: "/ui/icon.svg", content_type: "image/svg+xml", text: include_str!("ui/icon.svg") },
 ];
 
 /// Returns the routes, relative to `/`.
 pub(super) fn routes() -> Router<Proxy> {
-    let ways = ["/", "/ui", "/ui/"].iter().fold(Router::new(), |router, path| router.route(path, any(home)));
-    FILES.into_iter().fold(ways, |router, file| {
-        router.route(file.path, get(async move |headers: HeaderMap| file.answer(&headers)))
+    let redirects = ["/", "/ui", "/ui/"]
+        .iter()
+        .fold(Router::new(), |router, path| router.route(path, any(redirect_to_page)));
+    FILES.into_iter().fold(redirects, |router, file| {
+        router.route(file.path, get(async move |headers: HeaderMap| file.serve(&headers)))
     })
 }
 
 /// Redirects browsers to the status page. Requests that do not accept HTML get the usual 404 response.
-async fn home(method: Method, uri: OriginalUri, headers: HeaderMap) -> Response {
+async fn redirect_to_page(method: Method, uri: OriginalUri, headers: HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if !matches!(method, Method::GET | Method::HEAD) || !accepted.contains("text/html") {
         return not_found(uri).await;
@@ -66,23 +68,24 @@ async fn home(method: Method, uri: OriginalUri, headers: HeaderMap) -> Response 
     (StatusCode::TEMPORARY_REDIRECT, headers).into_response()
 }
 
-impl File {
+impl StaticFile {
     /// Responds with the file, or with 304 if the browser's cached copy is current. Browsers must revalidate
     /// on every request, because the files change between versions.
-    fn answer(self, request: &HeaderMap) -> Response {
-        let tag = format!("W/\"{:08x}\"", crc32c::crc32c(self.text.as_bytes()));
-        let known = request.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok());
-        let mut response = match known {
-            Some(known) if known.contains(&tag) => StatusCode::NOT_MODIFIED.into_response(),
+    fn serve(self, request_headers: &HeaderMap) -> Response {
+        let etag = format!("W/\"{:08x}\"", crc32c::crc32c(self.text.as_bytes()));
+        let cached_etag =
+            request_headers.get(header::IF_NONE_MATCH).and_then(|cached_etag| cached_etag.to_str().ok());
+        let mut response = match cached_etag {
+            Some(cached_etag) if cached_etag.contains(&etag) => StatusCode::NOT_MODIFIED.into_response(),
             _ => self.text.into_response(),
         };
         let headers: [(HeaderName, &str); 6] = [
             (header::CONTENT_TYPE, self.content_type),
-            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
             (header::CACHE_CONTROL, "no-cache"),
-            (header::ETAG, &tag),
+            (header::ETAG, &etag),
         ];
         for (name, value) in headers {
             if let Ok(value) = HeaderValue::from_str(value) {
@@ -97,19 +100,19 @@ impl File {
 mod tests {
     use super::*;
 
-    fn text(path: &str) -> &'static str {
+    fn file_content(path: &str) -> &'static str {
         FILES.iter().find(|file| file.path == path).map(|file| file.text).unwrap()
     }
 
     #[test]
-    fn the_page_needs_nothing_from_elsewhere() {
+    fn page_loads_no_external_resources() {
         for file in FILES {
             // The SVG namespace is an identifier and is never fetched.
             let text = file.text.replace("http://www.w3.org/2000/svg", "");
             assert!(!text.contains("http:") && !text.contains("https:"), "{}", file.path);
             assert!(!text.contains("url("), "{}", file.path);
         }
-        let page = text("/ui/cluster");
+        let page = file_content("/ui/cluster");
         for (attribute, value) in ["src=\"", "href=\""].iter().flat_map(|attribute| {
             page.split(attribute).skip(1).map(move |rest| (attribute, rest.split('"').next().unwrap()))
         }) {
@@ -119,15 +122,16 @@ mod tests {
     }
 
     #[test]
-    fn what_other_processes_say_is_only_ever_text() {
+    fn reported_values_are_never_inserted_as_markup() {
         for path in ["/ui/cluster.js", "/ui/render.js"] {
-            for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", ".href"] {
-                assert!(!text(path).contains(word), "{path} has {word}");
+            for token in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", ".href"]
+            {
+                assert!(!file_content(path).contains(token), "{path} has {token}");
             }
         }
-        let page = text("/ui/cluster");
-        for word in ["style=", "onclick", "<style", "<script>"] {
-            assert!(!page.contains(word), "the policy forbids {word}");
+        let page = file_content("/ui/cluster");
+        for token in ["style=", "onclick", "<style", "<script>"] {
+            assert!(!page.contains(token), "the policy forbids {token}");
         }
     }
 }

@@ -4,35 +4,35 @@
 use std::iter::Peekable;
 
 use prost::Message;
-use tricord_model::{Labels, Points};
+use tricord_model::{Labels, SeriesPoints};
 
-use super::chunks::Chunks;
+use super::chunks::ChunkEncoder;
 use super::wire::{self, pb};
 
 /// Maximum size of a frame's message, unless a single chunk is larger.
-const FRAME_BYTES: usize = 1 << 20;
+const MAX_FRAME_BYTES: usize = 1 << 20;
 /// Small frames are batched until they reach this size.
-const BATCH_BYTES: usize = 256 << 10;
+const TARGET_BATCH_BYTES: usize = 256 << 10;
 
 /// Encodes the series of one query as batches of frames. A series without samples also gets a frame, because
 /// clients that only list series need its labels.
-pub(super) struct Frames {
+pub(super) struct FrameEncoder {
     query_index: i64,
-    series: std::vec::IntoIter<(Labels, Points)>,
+    series: std::vec::IntoIter<(Labels, SeriesPoints)>,
     /// The labels and remaining chunks of a series that did not fit in the previous frame.
-    current: Option<(Vec<pb::Label>, Peekable<Chunks>)>,
+    current: Option<(Vec<pb::Label>, Peekable<ChunkEncoder>)>,
 }
 
-impl Frames {
+impl FrameEncoder {
     /// Creates an encoder for the query at `query_index` in the request. `series` must be sorted by labels.
-    pub(super) fn new(query_index: usize, series: Vec<(Labels, Points)>) -> Self {
+    pub(super) fn new(query_index: usize, series: Vec<(Labels, SeriesPoints)>) -> Self {
         Self { query_index: query_index as i64, series: series.into_iter(), current: None }
     }
 
     /// Returns the next batch of frames, or `None` after the last frame.
     pub(super) fn next_batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
-        while batch.len() < BATCH_BYTES {
+        while batch.len() < TARGET_BATCH_BYTES {
             let Some(message) = self.next_message() else { break };
             append_frame(&message.encode_to_vec(), &mut batch);
         }
@@ -44,22 +44,22 @@ impl Frames {
             Some(rest) => rest,
             None => {
                 let (labels, points) = self.series.next()?;
-                (wire::labels(&labels), Chunks::new(points).peekable())
+                (wire::to_proto_labels(&labels), ChunkEncoder::new(points).peekable())
             }
         };
         let series = pb::ChunkedSeries { labels: labels.clone(), chunks: vec![] };
         let mut message =
             pb::ChunkedReadResponse { chunked_series: vec![series], query_index: self.query_index };
         // Reserve 32 bytes for the message's own field tags and length prefixes.
-        let mut left = FRAME_BYTES.saturating_sub(message.encoded_len() + 32);
+        let mut remaining_bytes = MAX_FRAME_BYTES.saturating_sub(message.encoded_len() + 32);
         while let Some(chunk) = chunks.peek() {
             let size = chunk.encoded_len() + 8;
             let is_first = message.chunked_series[0].chunks.is_empty();
-            if size > left && !is_first {
+            if size > remaining_bytes && !is_first {
                 self.current = Some((labels, chunks));
                 break;
             }
-            left = left.saturating_sub(size);
+            remaining_bytes = remaining_bytes.saturating_sub(size);
             message.chunked_series[0].chunks.extend(chunks.next());
         }
         Some(message)
@@ -76,27 +76,28 @@ fn append_frame(message: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use tricord_model::Sample;
-    use tricord_testkit::remote_read::frames;
+    use tricord_testkit::remote_read::decode_frames;
 
     use super::*;
 
     #[test]
-    fn a_long_series_is_split_over_frames_of_bounded_size() {
+    fn splits_long_series_into_bounded_frames() {
         // Random bit patterns produce the largest chunks.
-        let noise = |at: u64| f64::from_bits(at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2);
-        let points: Points = (0..400_000u64).map(|at| Sample::float(at as i64 * 1000, noise(at))).collect();
+        let noise = |index: u64| f64::from_bits(index.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2);
+        let points: SeriesPoints =
+            (0..400_000u64).map(|index| Sample::float(index as i64 * 1000, noise(index))).collect();
         let labels = Labels::from_pairs([("__name__", "noise")]);
-        let short: Points = std::iter::once(Sample::float(5, 1.5)).collect();
+        let short: SeriesPoints = std::iter::once(Sample::float(5, 1.5)).collect();
         let series = vec![(Labels::from_pairs([("__name__", "m")]), short.clone()), (labels, points.clone())];
-        let mut source = Frames::new(3, series);
+        let mut encoder = FrameEncoder::new(3, series);
         let mut body = Vec::new();
-        while let Some(batch) = source.next_batch() {
-            assert!(batch.len() < BATCH_BYTES + FRAME_BYTES + 64, "{}", batch.len());
+        while let Some(batch) = encoder.next_batch() {
+            assert!(batch.len() < TARGET_BATCH_BYTES + MAX_FRAME_BYTES + 64, "{}", batch.len());
             body.extend(batch);
         }
-        let frames = frames(&body).unwrap();
+        let frames = decode_frames(&body).unwrap();
         assert!(frames.len() > 3, "{}", frames.len());
-        assert!(frames.iter().all(|frame| frame.bytes <= FRAME_BYTES && frame.query_index == 3));
+        assert!(frames.iter().all(|frame| frame.bytes <= MAX_FRAME_BYTES && frame.query_index == 3));
         let samples: Vec<(i64, u64)> = frames
             .iter()
             .filter(|frame| frame.labels[0].1 == "noise")
@@ -107,17 +108,17 @@ mod tests {
             points.t_ms.iter().zip(&points.floats).map(|(t_ms, value)| (*t_ms, value.to_bits())).collect();
         assert!(samples == expected, "{} samples of {}", samples.len(), expected.len());
         assert_eq!(frames[0].floats().unwrap(), [(5, 1.5)]);
-        assert!(Frames::new(0, vec![]).next_batch().is_none());
+        assert!(FrameEncoder::new(0, vec![]).next_batch().is_none());
     }
 
     #[test]
-    fn a_series_without_samples_is_told_once() {
+    fn empty_series_gets_one_frame() {
         let names = ["a", "b"];
-        let series = names.map(|name| (Labels::from_pairs([("__name__", name)]), Points::default()));
-        let body = Frames::new(1, series.to_vec()).next_batch().unwrap();
-        let frames = frames(&body).unwrap();
-        let told: Vec<&str> = frames.iter().map(|frame| frame.labels[0].1.as_str()).collect();
-        assert_eq!(told, names);
+        let series = names.map(|name| (Labels::from_pairs([("__name__", name)]), SeriesPoints::default()));
+        let body = FrameEncoder::new(1, series.to_vec()).next_batch().unwrap();
+        let frames = decode_frames(&body).unwrap();
+        let frame_names: Vec<&str> = frames.iter().map(|frame| frame.labels[0].1.as_str()).collect();
+        assert_eq!(frame_names, names);
         assert!(frames.iter().all(|frame| frame.floats().unwrap().is_empty()));
     }
 }

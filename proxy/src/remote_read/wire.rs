@@ -12,17 +12,17 @@ pub(super) mod pb {
 
 /// One query of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Selection {
+pub(super) struct ReadSelection {
     /// The matchers and the time range.
     pub(super) query: LabelQuery,
     /// Whether the client needs only the label sets, without samples.
     pub(super) series_only: bool,
 }
 
-impl Selection {
+impl ReadSelection {
     /// Validates a query's matchers and narrows its time range by its hints.
-    pub(super) fn of(query: pb::Query) -> Result<Self, Error> {
-        let matchers = query.matchers.iter().map(matcher).collect::<Result<_, _>>()?;
+    pub(super) fn from_proto(query: pb::Query) -> Result<Self, Error> {
+        let matchers = query.matchers.iter().map(parse_matcher).collect::<Result<_, _>>()?;
         let (mut start_ms, mut end_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
         let mut series_only = false;
         if let Some(hints) = &query.hints {
@@ -42,19 +42,19 @@ impl Selection {
     }
 }
 
-fn matcher(matcher: &pb::LabelMatcher) -> Result<Matcher, Error> {
+fn parse_matcher(matcher: &pb::LabelMatcher) -> Result<Matcher, Error> {
     let op = match pb::label_matcher::Type::try_from(matcher.r#type) {
         Ok(pb::label_matcher::Type::Eq) => MatchOp::Equal,
         Ok(pb::label_matcher::Type::Neq) => MatchOp::NotEqual,
         Ok(pb::label_matcher::Type::Re) => MatchOp::Regex,
         Ok(pb::label_matcher::Type::Nre) => MatchOp::NotRegex,
-        Err(_) => return Err(Error::BadData(format!("matcher type {} is unknown", matcher.r#type))),
+        Err(_) => return Err(Error::BadData(format!("unknown matcher type {}", matcher.r#type))),
     };
     Matcher::new(&matcher.name, op, &matcher.value).map_err(|error| Error::BadData(error.to_string()))
 }
 
 /// Converts labels, keeping them sorted by name.
-pub(super) fn labels(labels: &Labels) -> Vec<pb::Label> {
+pub(super) fn to_proto_labels(labels: &Labels) -> Vec<pb::Label> {
     labels.iter().map(|(name, value)| pb::Label { name: name.to_owned(), value: value.to_owned() }).collect()
 }
 
@@ -64,17 +64,17 @@ pub(super) fn nonzero(value: f64) -> Option<f64> {
 }
 
 /// Converts a native histogram, using the float variants of all counts.
-pub(super) fn histogram(t_ms: i64, histogram: &FloatHistogram) -> pb::Histogram {
+pub(super) fn to_proto_histogram(t_ms: i64, histogram: &FloatHistogram) -> pb::Histogram {
     pb::Histogram {
         count: Some(pb::histogram::Count::CountFloat(histogram.count)),
         sum: nonzero(histogram.sum),
         schema: histogram.schema,
         zero_threshold: histogram.zero_threshold,
         zero_count: Some(pb::histogram::ZeroCount::ZeroCountFloat(histogram.zero_count)),
-        negative_spans: spans(&histogram.negative_spans),
+        negative_spans: to_proto_spans(&histogram.negative_spans),
         negative_deltas: vec![],
         negative_counts: histogram.negative_buckets.clone(),
-        positive_spans: spans(&histogram.positive_spans),
+        positive_spans: to_proto_spans(&histogram.positive_spans),
         positive_deltas: vec![],
         positive_counts: histogram.positive_buckets.clone(),
         // Both enums use the same numeric values.
@@ -84,7 +84,7 @@ pub(super) fn histogram(t_ms: i64, histogram: &FloatHistogram) -> pb::Histogram 
     }
 }
 
-fn spans(spans: &[BucketSpan]) -> Vec<pb::BucketSpan> {
+fn to_proto_spans(spans: &[BucketSpan]) -> Vec<pb::BucketSpan> {
     spans.iter().map(|span| pb::BucketSpan { offset: span.offset, length: span.length }).collect()
 }
 
@@ -99,9 +99,9 @@ mod tests {
     }
 
     #[test]
-    fn hints_narrow_and_never_widen() {
+    fn hints_only_narrow_the_time_range() {
         let range = |hints| {
-            let selection = Selection::of(query(hints)).unwrap();
+            let selection = ReadSelection::from_proto(query(hints)).unwrap();
             (selection.query.start_ms, selection.query.end_ms, selection.is_empty())
         };
         let hints = |start_ms, end_ms| Some(pb::ReadHints { start_ms, end_ms, ..Default::default() });
@@ -113,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn matchers_are_checked() {
-        let selection = Selection::of(query(None)).unwrap();
+    fn validates_matchers() {
+        let selection = ReadSelection::from_proto(query(None)).unwrap();
         assert_eq!(selection.query.matchers[0][0].to_string(), "job=~\"a|b\"");
         let mut unknown = query(None);
         unknown.matchers[0].r#type = 7;
-        assert!(Selection::of(unknown).unwrap_err().to_string().contains("matcher type 7"));
+        assert!(ReadSelection::from_proto(unknown).unwrap_err().to_string().contains("matcher type 7"));
         let mut broken = query(None);
         broken.matchers[0].value = "(".into();
-        assert_eq!(Selection::of(broken).unwrap_err().kind().status(), 400);
+        assert_eq!(ReadSelection::from_proto(broken).unwrap_err().kind().status(), 400);
     }
 }

@@ -7,129 +7,136 @@ mod spans;
 
 use std::fmt::Write as _;
 
-use tricord_model::moment;
-use tricord_proxy_engine::plan::tree::{ExecutionSite, Step};
-use tricord_proxy_engine::promql::{PartReport, QueryResult, Timings};
+use tricord_model::format_timestamp;
+use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
+use tricord_proxy_engine::promql::{QueryResult, QueryTimings, SubplanReport};
 use tricord_proxy_engine::scatter::CallReport;
-use tricord_view::many;
+use tricord_view::format_count;
 
-pub use parts::{ExplainedParts, explain_parts};
+pub use parts::{SubplanExplainOutput, render_subplans};
 
 /// The plan of a PromQL query, with its result if it was run.
 #[derive(Clone, Copy, Debug)]
-pub struct Explained<'a> {
+pub struct ExplainOutput<'a> {
     /// The query text.
     pub query: &'a str,
     /// The number of evaluation steps.
     pub steps: usize,
     /// The plan.
-    pub tree: &'a Step,
+    pub tree: &'a PlanStep,
     /// The result and its statistics, or `None` if the query was not run.
-    pub answer: Option<&'a QueryResult>,
+    pub result: Option<&'a QueryResult>,
     /// The total duration in microseconds.
     pub micros: u64,
 }
 
 /// Renders a summary of the query, followed by its plan as a tree.
 #[must_use]
-pub fn explain_text(explained: &Explained<'_>) -> String {
-    let mut out = format!("{}\n", explained.query);
-    let steps =
-        if explained.steps == 1 { "one instant".to_owned() } else { format!("{} steps", explained.steps) };
-    match explained.answer {
+pub fn render_promql_plan(output: &ExplainOutput<'_>) -> String {
+    let mut out = format!("{}\n", output.query);
+    let steps = if output.steps == 1 { "one instant".to_owned() } else { format!("{} steps", output.steps) };
+    match output.result {
         None => {
             let _ = writeln!(out, "{steps}; planned, not run\n");
         }
-        Some(answer) => {
-            let Timings { scattered, merged, evaluated, .. } = answer.timings;
+        Some(result) => {
+            let QueryTimings { scatter: scattered, merge: merged, evaluation: evaluated, .. } =
+                result.timings;
             let micros = |time: std::time::Duration| time.as_micros() as u64;
             let _ = writeln!(
                 out,
                 "{steps}; {} in all: data nodes {}, merging {}, evaluating the rest {}\n{} of {}, {}\n",
-                time(explained.micros),
-                time(micros(scattered)),
-                time(micros(merged)),
-                time(micros(evaluated)),
-                many(answer.stats.samples, "sample"),
-                many(answer.stats.series, "series"),
-                bytes(answer.stats.bytes, "inflated"),
+                format_duration(output.micros),
+                format_duration(micros(scattered)),
+                format_duration(micros(merged)),
+                format_duration(micros(evaluated)),
+                format_count(result.stats.samples, "sample"),
+                format_count(result.stats.series, "series"),
+                format_bytes(result.stats.bytes, "inflated"),
             );
         }
     }
-    write_step(&mut out, explained.tree, &|step| beside(step, explained.answer), "", "");
-    let raw = explained.answer.map_or(&[][..], |answer| &answer.raw);
+    write_step(&mut out, output.tree, &|step| annotate_step(step, output.result), "", "");
+    let raw = output.result.map_or(&[][..], |result| &result.raw_calls);
     for call in raw {
-        let _ = writeln!(out, "raw samples for the proxy: {}", call_text(call));
+        let _ = writeln!(out, "raw samples for the proxy: {}", format_call(call));
     }
     out
 }
 
 /// Additional text for a node of the plan tree.
 #[derive(Default)]
-struct Beside {
+struct NodeAnnotations {
     /// Appended to the node's line.
-    behind: String,
+    suffix: String,
     /// Printed as leaves after the node's children.
-    below: Vec<String>,
+    detail_lines: Vec<String>,
 }
 
-fn beside(step: &Step, answer: Option<&QueryResult>) -> Beside {
-    let (mut behind, mut below) = (String::new(), Vec::new());
-    let report: Option<&PartReport> = step.part.and_then(|id| answer?.parts.get(id));
+fn annotate_step(step: &PlanStep, result: Option<&QueryResult>) -> NodeAnnotations {
+    let (mut suffix, mut detail_lines) = (String::new(), Vec::new());
+    let report: Option<&SubplanReport> = step.part.and_then(|id| result?.subplans.get(id));
     if let Some(report) = report {
-        let _ = write!(behind, "  [{}]", many(report.columns, "series"));
-        below.extend(report.calls.iter().map(call_text));
+        let _ = write!(suffix, "  [{}]", format_count(report.columns, "series"));
+        detail_lines.extend(report.calls.iter().map(format_call));
     }
     if let Some(read) = &step.read {
-        let _ = write!(behind, "  {} to {}", moment(read.from_ms), moment(read.until_ms));
+        let _ = write!(suffix, "  {} to {}", format_timestamp(read.from_ms), format_timestamp(read.until_ms));
         if let Some(estimated) = read.estimated {
-            let (samples, series) = (many(estimated.samples, "sample"), many(estimated.series, "series"));
-            let _ = write!(behind, "  [estimated {samples} of {series}]");
+            let (samples, series) =
+                (format_count(estimated.samples, "sample"), format_count(estimated.series, "series"));
+            let _ = write!(suffix, "  [estimated {samples} of {series}]");
         }
     }
-    Beside { behind, below }
+    NodeAnnotations { suffix, detail_lines }
 }
 
 fn write_step<R>(
     out: &mut String,
-    step: &Step<R>,
-    beside: &dyn Fn(&Step<R>) -> Beside,
-    first: &str,
-    rest: &str,
+    step: &PlanStep<R>,
+    annotate: &dyn Fn(&PlanStep<R>) -> NodeAnnotations,
+    first_prefix: &str,
+    child_prefix: &str,
 ) {
-    let at = if step.at == ExecutionSite::Proxy { "proxy" } else { "data nodes" };
-    let Beside { behind, below } = beside(step);
-    let _ = writeln!(out, "{first}{at}: {}{behind}", step.does);
-    let last = (step.steps.len() + below.len()).saturating_sub(1);
-    for (at, inner) in step.steps.iter().enumerate() {
-        let (branch, under) = branches(at == last);
-        write_step(out, inner, beside, &format!("{rest}{branch}"), &format!("{rest}{under}"));
+    let site = if step.at == ExecutionSite::Proxy { "proxy" } else { "data nodes" };
+    let NodeAnnotations { suffix, detail_lines } = annotate(step);
+    let _ = writeln!(out, "{first_prefix}{site}: {}{suffix}", step.does);
+    let last = (step.steps.len() + detail_lines.len()).saturating_sub(1);
+    for (index, child) in step.steps.iter().enumerate() {
+        let (branch, indent) = branch_prefixes(index == last);
+        write_step(
+            out,
+            child,
+            annotate,
+            &format!("{child_prefix}{branch}"),
+            &format!("{child_prefix}{indent}"),
+        );
     }
-    for (at, line) in below.iter().enumerate() {
-        let (branch, _) = branches(step.steps.len() + at == last);
-        let _ = writeln!(out, "{rest}{branch}{line}");
+    for (index, line) in detail_lines.iter().enumerate() {
+        let (branch, _) = branch_prefixes(step.steps.len() + index == last);
+        let _ = writeln!(out, "{child_prefix}{branch}{line}");
     }
 }
 
-fn branches(is_last: bool) -> (&'static str, &'static str) {
+fn branch_prefixes(is_last: bool) -> (&'static str, &'static str) {
     if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") }
 }
 
-fn call_text(call: &CallReport) -> String {
+fn format_call(call: &CallReport) -> String {
     format!(
         "node {}, {}: {} of {}, {}, {} there, {} with the way, {}",
         call.node.0,
-        many(call.shards.len(), "shard"),
-        many(call.stats.samples, "sample"),
-        many(call.stats.series, "series"),
-        bytes(call.stats.bytes, "inflated"),
-        time(call.stats.micros),
-        time(call.micros),
-        bytes(call.bytes, "answered"),
+        format_count(call.shards.len(), "shard"),
+        format_count(call.stats.samples, "sample"),
+        format_count(call.stats.series, "series"),
+        format_bytes(call.stats.bytes, "inflated"),
+        format_duration(call.stats.micros),
+        format_duration(call.micros),
+        format_bytes(call.bytes, "answered"),
     )
 }
 
-fn time(micros: u64) -> String {
+fn format_duration(micros: u64) -> String {
     match micros {
         0..1_000 => format!("{micros} µs"),
         1_000..1_000_000 => format!("{:.1} ms", micros as f64 / 1e3),
@@ -137,52 +144,58 @@ fn time(micros: u64) -> String {
     }
 }
 
-fn bytes(bytes: u64, what: &str) -> String {
+fn format_bytes(bytes: u64, suffix: &str) -> String {
     match bytes {
-        0..1_024 => format!("{bytes} bytes {what}"),
-        1_024..1_048_576 => format!("{:.1} KiB {what}", bytes as f64 / 1_024.0),
-        _ => format!("{:.1} MiB {what}", bytes as f64 / 1_048_576.0),
+        0..1_024 => format!("{bytes} bytes {suffix}"),
+        1_024..1_048_576 => format!("{:.1} KiB {suffix}", bytes as f64 / 1_024.0),
+        _ => format!("{:.1} MiB {suffix}", bytes as f64 / 1_048_576.0),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tricord_fragment::LabelQuery;
-    use tricord_proxy_engine::plan::tree::Read;
+    use tricord_proxy_engine::plan::tree::SampleRead;
 
     use super::*;
 
     #[test]
-    fn numbers_are_readable() {
-        assert_eq!(many(1, "sample"), "1 sample");
-        assert_eq!(many(1_234_567, "sample"), "1,234,567 samples");
-        assert_eq!(many(123, "series"), "123 series");
+    fn formats_counts_durations_and_sizes() {
+        assert_eq!(format_count(1, "sample"), "1 sample");
+        assert_eq!(format_count(1_234_567, "sample"), "1,234,567 samples");
+        assert_eq!(format_count(123, "series"), "123 series");
         assert_eq!(
-            (time(999), time(1_500), time(2_500_000)),
+            (format_duration(999), format_duration(1_500), format_duration(2_500_000)),
             ("999 µs".into(), "1.5 ms".into(), "2.50 s".into())
         );
-        assert_eq!(bytes(3 << 20, "answered"), "3.0 MiB answered");
+        assert_eq!(format_bytes(3 << 20, "answered"), "3.0 MiB answered");
     }
 
     #[test]
-    fn what_is_read_has_its_times() {
+    fn read_step_shows_time_range() {
         let (from_ms, until_ms) = (1_797_829_935_220, 1_797_830_000_000);
         let query = LabelQuery { matchers: vec![], start_ms: from_ms, end_ms: until_ms, limit: 0 };
-        let read = Read { from_ms, until_ms, estimated: None, query };
-        let tree = Step {
+        let read = SampleRead { from_ms, until_ms, estimated: None, query };
+        let tree = PlanStep {
             at: ExecutionSite::DataNodes,
             does: "read up".into(),
             part: None,
             read: Some(read),
             steps: vec![],
         };
-        let text = explain_text(&Explained { query: "up", steps: 1, tree: &tree, answer: None, micros: 0 });
+        let text = render_promql_plan(&ExplainOutput {
+            query: "up",
+            steps: 1,
+            tree: &tree,
+            result: None,
+            micros: 0,
+        });
         assert!(text.ends_with("read up  2026-12-21T05:12:15.22Z to 2026-12-21T05:13:20Z\n"), "{text}");
     }
 
     #[test]
-    fn a_tree_has_branches() {
-        let step = |does: &str, steps| Step {
+    fn draws_tree_branches() {
+        let step = |does: &str, steps| PlanStep {
             at: ExecutionSite::Proxy,
             does: does.into(),
             part: None,
@@ -190,7 +203,8 @@ mod tests {
             steps,
         };
         let tree = step("a", vec![step("b", vec![step("c", vec![])]), step("d", vec![])]);
-        let text = explain_text(&Explained { query: "q", steps: 1, tree: &tree, answer: None, micros: 0 });
+        let text =
+            render_promql_plan(&ExplainOutput { query: "q", steps: 1, tree: &tree, result: None, micros: 0 });
         let expected =
             "q\none instant; planned, not run\n\nproxy: a\n├─ proxy: b\n│  └─ proxy: c\n└─ proxy: d\n";
         assert_eq!(text, expected);

@@ -19,10 +19,10 @@ pub(super) fn write_histogram(out: &mut Vec<u8>, histogram: &FloatHistogram) {
     quoted(out, histogram.count);
     out.extend_from_slice(b",\"sum\":");
     quoted(out, histogram.sum);
-    let mut any = false;
+    let mut has_buckets = false;
     for bucket in all_buckets(histogram).iter().filter(|bucket| bucket.count != 0.0) {
-        out.extend_from_slice(if any { b"," } else { b",\"buckets\":[" });
-        any = true;
+        out.extend_from_slice(if has_buckets { b"," } else { b",\"buckets\":[" });
+        has_buckets = true;
         let boundaries = match (bucket.lower_inclusive, bucket.upper_inclusive) {
             (false, true) => 0,
             (true, false) => 1,
@@ -37,7 +37,7 @@ pub(super) fn write_histogram(out: &mut Vec<u8>, histogram: &FloatHistogram) {
         quoted(out, bucket.count);
         out.push(b']');
     }
-    out.extend_from_slice(if any { b"]}" } else { b"}" });
+    out.extend_from_slice(if has_buckets { b"]}" } else { b"}" });
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_come_from_low_to_high_without_the_empty_ones() {
+    fn writes_nonempty_buckets_in_ascending_order() {
         let span = |offset, length| BucketSpan { offset, length };
         let histogram = FloatHistogram {
             schema: 0,
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn custom_bounds_reach_to_infinity() {
+    fn outer_custom_buckets_are_unbounded() {
         let histogram = FloatHistogram {
             schema: tricord_model::CUSTOM_BUCKETS_SCHEMA,
             count: 2.0,
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_end_at_the_zero_bucket() {
+    fn clamps_buckets_to_zero_threshold() {
         let histogram = FloatHistogram {
             zero_threshold: 0.75,
             zero_count: 1.0,
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn custom_buckets_are_closed_above() {
+    fn custom_buckets_include_upper_bound() {
         let histogram = FloatHistogram {
             schema: tricord_model::CUSTOM_BUCKETS_SCHEMA,
             count: 2.0,

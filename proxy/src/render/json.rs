@@ -7,32 +7,32 @@ use tricord_proxy_engine::Error;
 
 /// The bytes that must be escaped in a JSON string. All are ASCII, so multibyte UTF-8 sequences are
 /// unaffected.
-static IS_ESCAPED: [bool; 256] = {
-    let (mut all, mut byte) = ([false; 256], 0u8);
+static NEEDS_ESCAPE: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0u8);
     while byte.is_ascii() {
-        all[byte as usize] = matches!(byte, b'"' | b'\\' | ..b' ');
+        table[byte as usize] = matches!(byte, b'"' | b'\\' | ..b' ');
         byte += 1;
     }
-    all
+    table
 };
 
 /// Appends a JSON string.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     let mut rest = text.as_bytes();
-    while let Some(at) = rest.iter().position(|byte| IS_ESCAPED[usize::from(*byte)]) {
-        out.extend_from_slice(&rest[..at]);
-        match rest[at] {
+    while let Some(index) = rest.iter().position(|byte| NEEDS_ESCAPE[usize::from(*byte)]) {
+        out.extend_from_slice(&rest[..index]);
+        match rest[index] {
             b'"' => out.extend_from_slice(b"\\\""),
             b'\\' => out.extend_from_slice(b"\\\\"),
             b'\n' => out.extend_from_slice(b"\\n"),
             b'\r' => out.extend_from_slice(b"\\r"),
             b'\t' => out.extend_from_slice(b"\\t"),
-            other => {
-                let _ = write!(out, "\\u{other:04x}");
+            control => {
+                let _ = write!(out, "\\u{control:04x}");
             }
         }
-        rest = &rest[at + 1..];
+        rest = &rest[index + 1..];
     }
     out.extend_from_slice(rest);
     out.push(b'"');
@@ -42,39 +42,39 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
 pub(super) fn write_list<T>(
     out: &mut Vec<u8>,
     items: impl IntoIterator<Item = T>,
-    mut one: impl FnMut(&mut Vec<u8>, T),
+    mut write_item: impl FnMut(&mut Vec<u8>, T),
 ) {
     out.push(b'[');
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
+    for (index, item) in items.into_iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
-        one(out, item);
+        write_item(out, item);
     }
     out.push(b']');
 }
 
 /// The JSON object that wraps the data of a successful response.
 #[derive(Clone, Debug, Default)]
-pub struct Envelope {
+pub struct SuccessEnvelope {
     /// Indicate that the result may be incorrect or incomplete.
     pub warnings: BTreeSet<String>,
     /// Indicate that the query may not do what its author intended.
     pub infos: BTreeSet<String>,
 }
 
-impl Envelope {
+impl SuccessEnvelope {
     /// The text before the data.
-    pub const BEGIN: &[u8] = b"{\"status\":\"success\",\"data\":";
+    pub const PREFIX: &[u8] = b"{\"status\":\"success\",\"data\":";
 
     /// Returns the text after the data: the warnings, the infos and the closing brace.
     #[must_use]
-    pub fn end(&self) -> Vec<u8> {
+    pub fn suffix(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        for (key, notes) in [("warnings", &self.warnings), ("infos", &self.infos)] {
-            if !notes.is_empty() {
+        for (key, annotations) in [("warnings", &self.warnings), ("infos", &self.infos)] {
+            if !annotations.is_empty() {
                 let _ = write!(out, ",\"{key}\":");
-                write_list(&mut out, notes, |out, note| write_string(out, note));
+                write_list(&mut out, annotations, |out, annotation| write_string(out, annotation));
             }
         }
         out.push(b'}');
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_are_escaped_as_json_needs_it() {
+    fn escapes_json_strings() {
         let mut out = Vec::new();
         write_string(&mut out, "a\"b\\c\nd\u{1}ü");
         let text = String::from_utf8(out).unwrap();
@@ -106,9 +106,9 @@ mod tests {
     }
 
     #[test]
-    fn notes_stand_behind_the_data() {
-        let envelope = Envelope { warnings: BTreeSet::from(["w".into()]), infos: BTreeSet::new() };
-        let text = [Envelope::BEGIN, b"[]", &envelope.end()].concat();
+    fn writes_success_and_error_envelopes() {
+        let envelope = SuccessEnvelope { warnings: BTreeSet::from(["w".into()]), infos: BTreeSet::new() };
+        let text = [SuccessEnvelope::PREFIX, b"[]", &envelope.suffix()].concat();
         assert_eq!(text, br#"{"status":"success","data":[],"warnings":["w"]}"#);
         let error = error_envelope(&Error::BadData("no".into()));
         assert_eq!(error, br#"{"status":"error","errorType":"bad_data","error":"no"}"#);

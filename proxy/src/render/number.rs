@@ -7,7 +7,7 @@ const MAX_PLAIN_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// Limit for [`write_thousandths`]. A smaller number with three decimal places has at most 15 digits, so no
 /// shorter string parses to the same float.
-const MAX_SHORT: f64 = 1e12;
+const MAX_THOUSANDTHS_VALUE: f64 = 1e12;
 
 /// Appends the shortest decimal string that parses back to `value`, without quotes. Uses an exponent for
 /// magnitudes below 1e-6 or from 1e21. Non-finite values are `+Inf`, `-Inf` and `NaN`.
@@ -25,7 +25,7 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     if value == 0.0 {
         return out.extend_from_slice(if value.is_sign_negative() { b"-0" } else { b"0" });
     }
-    if magnitude < MAX_SHORT && write_thousandths(out, value) {
+    if magnitude < MAX_THOUSANDTHS_VALUE && write_thousandths(out, value) {
         return;
     }
     // If two shortest strings are equally close, Go picks the even one. So does `zmij`, but Rust's `Display`
@@ -41,7 +41,7 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     };
     let exponent: i32 = exponent.parse().unwrap_or(0);
     if (1e-6..1e21).contains(&magnitude) {
-        return write_plain(out, mantissa, exponent);
+        return write_without_exponent(out, mantissa, exponent);
     }
     out.extend_from_slice(mantissa.strip_suffix(".0").unwrap_or(mantissa).as_bytes());
     // Go writes at least two digits of exponent.
@@ -60,8 +60,8 @@ fn write_thousandths(out: &mut Vec<u8>, value: f64) -> bool {
         out.push(b'-');
     }
     match thousandths / 1000 {
-        whole @ ..10 => out.push(b'0' + whole as u8),
-        whole => out.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes()),
+        integer @ ..10 => out.push(b'0' + integer as u8),
+        integer => out.extend_from_slice(itoa::Buffer::new().format(integer).as_bytes()),
     }
     let digit = |power: i64| b'0' + (thousandths / power % 10) as u8;
     out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1)]);
@@ -71,19 +71,19 @@ fn write_thousandths(out: &mut Vec<u8>, value: f64) -> bool {
 
 /// Appends `mantissa` times 10^`exponent` in positional notation. `mantissa` has one digit before the decimal
 /// point.
-fn write_plain(out: &mut Vec<u8>, mantissa: &str, exponent: i32) {
+fn write_without_exponent(out: &mut Vec<u8>, mantissa: &str, exponent: i32) {
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let fraction = if fraction == "0" { "" } else { fraction };
     out.extend_from_slice(sign.as_bytes());
     if exponent < 0 {
         out.extend_from_slice(b"0.");
         out.extend(std::iter::repeat_n(b'0', exponent.unsigned_abs() as usize - 1));
-        out.extend_from_slice(whole.as_bytes());
+        out.extend_from_slice(integer.as_bytes());
         return out.extend_from_slice(fraction.as_bytes());
     }
     let shift = exponent.unsigned_abs() as usize;
-    out.extend_from_slice(whole.as_bytes());
+    out.extend_from_slice(integer.as_bytes());
     let (before, after) = fraction.split_at(shift.min(fraction.len()));
     out.extend_from_slice(before.as_bytes());
     out.extend(std::iter::repeat_n(b'0', shift - before.len()));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_as_go_writes_them() {
+    fn formats_floats_like_go() {
         check(0.0, "0");
         check(-0.0, "-0");
         check(1.0, "1");
@@ -134,13 +134,13 @@ mod tests {
     }
 
     #[test]
-    fn of_equally_near_texts_the_even_one_is_written() {
+    fn rounds_ties_to_even() {
         check(f64::from_bits(0x3fef_1e90_0000_0000), "0.9724807739257812");
         check(f64::from_bits(0x3fe1_6c10_0000_0000), "0.5444412231445312");
     }
 
     #[test]
-    fn any_number_is_short_and_reads_back() {
+    fn output_is_shortest_and_round_trips() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut next = || {
             state ^= state << 13;
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_have_milliseconds_only_where_needed() {
+    fn omits_zero_milliseconds() {
         for (t_ms, expected) in
             [(0, "0"), (1500, "1.500"), (-5, "-0.005"), (1_700_000_000_012, "1700000000.012")]
         {
@@ -177,10 +177,12 @@ mod tests {
     }
 
     #[test]
-    fn short_fractions_are_their_shortest_texts() {
-        for whole in [0.0, 9.0, 10.0, 4_294_967_296.0, MAX_SHORT - 1.0, MAX_SHORT * 9.0] {
+    fn thousandths_fast_path_matches_shortest_form() {
+        for integer in
+            [0.0, 9.0, 10.0, 4_294_967_296.0, MAX_THOUSANDTHS_VALUE - 1.0, MAX_THOUSANDTHS_VALUE * 9.0]
+        {
             for part in (1..10_000).map(|part| f64::from(part) / 1e4) {
-                for value in [whole + part, -whole - part, (whole + part).next_up()] {
+                for value in [integer + part, -integer - part, (integer + part).next_up()] {
                     let mut out = Vec::new();
                     write_float(&mut out, value);
                     let shortest = zmij::Buffer::new().format_finite(value).trim_end_matches(".0").to_owned();

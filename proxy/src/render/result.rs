@@ -4,17 +4,17 @@ use std::borrow::Borrow;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use tricord_model::{FloatHistogram, Labels, Points, is_stale};
-use tricord_promql::value::{Column, Grid, QueryValue, is_absent};
+use tricord_model::{FloatHistogram, Labels, SeriesPoints, is_stale};
+use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 use super::histogram::write_histogram;
 use super::json::write_string;
 use super::number::{write_float, write_timestamp};
-use super::stamps::Stamps;
+use super::stamps::FormattedTimestamps;
 use super::value::write_labels;
 
 /// Maximum size of a part. The last value in a part may extend past it.
-const PART_BYTES: usize = 16 << 10;
+const MAX_PART_BYTES: usize = 16 << 10;
 
 /// Whether a vector is written as one value per series or as a series of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum ResultShape {
 }
 
 /// Appends `"resultType":…,"result":…`. The caller writes the braces of the enclosing object.
-pub fn write_result(out: &mut Vec<u8>, value: &QueryValue, grid: Grid, shape: ResultShape) {
+pub fn write_result(out: &mut Vec<u8>, value: &QueryValue, grid: EvalGrid, shape: ResultShape) {
     let mut writer = ResultWriter::new(value, grid, shape);
     while writer.write_part(out) {}
 }
@@ -35,82 +35,92 @@ pub fn write_result(out: &mut Vec<u8>, value: &QueryValue, grid: Grid, shape: Re
 #[derive(Debug)]
 pub struct ResultWriter<V> {
     value: V,
-    grid: Grid,
+    grid: EvalGrid,
     shape: ResultShape,
-    stamps: Stamps,
+    timestamps: FormattedTimestamps,
     /// Index of the series that is being written, or [`usize::MAX`] after the last series.
-    series: usize,
-    next: Next,
-    is_begun: bool,
-    is_over: bool,
+    series_index: usize,
+    position: SeriesPosition,
+    is_started: bool,
+    is_finished: bool,
 }
 
 /// The next element to write within a series. `is_open` is set once the array's first item is written; an
 /// array without items is omitted.
 #[derive(Clone, Copy, Debug)]
-enum Next {
+enum SeriesPosition {
     Labels,
-    Float { at: usize, is_open: bool },
-    Histogram { at: usize, is_open: bool },
+    Float { index: usize, is_open: bool },
+    Histogram { index: usize, is_open: bool },
 }
 
 impl<V: Borrow<QueryValue>> ResultWriter<V> {
     /// Creates a writer for `value`, which was evaluated at the steps of `grid`.
-    pub fn new(value: V, grid: Grid, shape: ResultShape) -> Self {
+    pub fn new(value: V, grid: EvalGrid, shape: ResultShape) -> Self {
         let has_steps =
             matches!((value.borrow(), shape), (QueryValue::Matrix(_), _) | (_, ResultShape::Range));
-        let stamps = if has_steps { Stamps::new(grid) } else { Stamps::default() };
-        let next = Next::Labels;
-        Self { value, grid, shape, stamps, series: 0, next, is_begun: false, is_over: false }
+        let timestamps =
+            if has_steps { FormattedTimestamps::new(grid) } else { FormattedTimestamps::default() };
+        let position = SeriesPosition::Labels;
+        Self {
+            value,
+            grid,
+            shape,
+            timestamps,
+            series_index: 0,
+            position,
+            is_started: false,
+            is_finished: false,
+        }
     }
 
     /// Appends the next part. Returns `false` if the result was already complete.
     pub fn write_part(&mut self, out: &mut Vec<u8>) -> bool {
-        if self.is_over {
+        if self.is_finished {
             return false;
         }
-        if !self.is_begun {
-            self.is_begun = true;
-            self.begin(out);
+        if !self.is_started {
+            self.is_started = true;
+            self.write_header(out);
         }
-        let (until, grid, stamps) = (out.len() + PART_BYTES, self.grid, &self.stamps);
-        let (at, next) = (&mut self.series, &mut self.next);
+        let (max_len, grid, timestamps) = (out.len() + MAX_PART_BYTES, self.grid, &self.timestamps);
+        let (index, position) = (&mut self.series_index, &mut self.position);
         match (self.value.borrow(), self.shape) {
             (QueryValue::Vector(columns), ResultShape::Instant) => {
-                write_some(out, until, at, columns, |out, column, separator| {
+                write_array_part(out, max_len, index, columns, |out, column, separator| {
                     out.push(separator);
                     write_instant(out, column, grid);
                     true
                 })
             }
             (QueryValue::Vector(columns), ResultShape::Range) => {
-                write_some(out, until, at, columns, |out, column, separator| {
-                    let Column { labels, floats, histograms, .. } = column;
-                    let steps = Steps { floats, histograms, grid, stamps };
-                    write_series(out, until, next, (separator, labels), &steps)
+                write_array_part(out, max_len, index, columns, |out, column, separator| {
+                    let SeriesColumn { labels, floats, histograms, .. } = column;
+                    let grid_series = GridSeries { floats, histograms, grid, timestamps };
+                    write_series(out, max_len, position, (separator, labels), &grid_series)
                 })
             }
             (QueryValue::Scalar(values), ResultShape::Range) => {
-                let one = [values];
-                write_some(
+                let single = [values];
+                write_array_part(
                     out,
-                    until,
-                    at,
-                    &one[..usize::from(!values.is_empty())],
+                    max_len,
+                    index,
+                    &single[..usize::from(!values.is_empty())],
                     |out, floats, separator| {
-                        let steps = Steps { floats, histograms: &[], grid, stamps };
-                        write_series(out, until, next, (separator, &Labels::empty()), &steps)
+                        let grid_series = GridSeries { floats, histograms: &[], grid, timestamps };
+                        write_series(out, max_len, position, (separator, &Labels::empty()), &grid_series)
                     },
                 )
             }
             (QueryValue::Matrix(series), _) => {
-                write_some(out, until, at, series, |out, (labels, points), separator| {
-                    write_series(out, until, next, (separator, labels), points)
+                write_array_part(out, max_len, index, series, |out, (labels, points), separator| {
+                    write_series(out, max_len, position, (separator, labels), points)
                 })
             }
             (QueryValue::Scalar(values), ResultShape::Instant) => {
                 write_point(out, grid.start_ms, values.first().copied().unwrap_or(f64::NAN));
-                self.is_over = true;
+                self.is_finished = true;
             }
             (QueryValue::String(text), _) => {
                 out.push(b'[');
@@ -118,14 +128,14 @@ impl<V: Borrow<QueryValue>> ResultWriter<V> {
                 out.push(b',');
                 write_string(out, text);
                 out.push(b']');
-                self.is_over = true;
+                self.is_finished = true;
             }
         }
-        self.is_over |= self.series == usize::MAX;
+        self.is_finished |= self.series_index == usize::MAX;
         true
     }
 
-    fn begin(&self, out: &mut Vec<u8>) {
+    fn write_header(&self, out: &mut Vec<u8>) {
         let kind = match (self.value.borrow(), self.shape) {
             (QueryValue::Scalar(_) | QueryValue::Vector(_), ResultShape::Range) => "matrix",
             (QueryValue::Matrix(_), _) => "matrix",
@@ -141,81 +151,81 @@ impl<V: Borrow<QueryValue>> ResultWriter<V> {
 /// it and sets `index` to [`usize::MAX`].
 ///
 /// `write` receives the separator that precedes the item, and returns whether it finished the item.
-fn write_some<T>(
+fn write_array_part<T>(
     out: &mut Vec<u8>,
-    until: usize,
-    at: &mut usize,
+    max_len: usize,
+    index: &mut usize,
     items: &[T],
     mut write: impl FnMut(&mut Vec<u8>, &T, u8) -> bool,
 ) {
-    while let Some(item) = items.get(*at) {
-        let separator = if *at == 0 { b'[' } else { b',' };
-        if out.len() >= until || !write(out, item, separator) {
+    while let Some(item) = items.get(*index) {
+        let separator = if *index == 0 { b'[' } else { b',' };
+        if out.len() >= max_len || !write(out, item, separator) {
             return;
         }
-        *at += 1;
+        *index += 1;
     }
     out.extend_from_slice(if items.is_empty() { b"[]" } else { b"]" });
-    *at = usize::MAX;
+    *index = usize::MAX;
 }
 
 /// Indexed access to the points of a series.
-trait Values {
+trait SeriesValues {
     /// Returns the number of points, including absent ones.
     fn len(&self) -> usize;
     /// Returns the float at `index`, or `None` if the point is absent, stale or a histogram.
-    fn float(&self, at: usize) -> Option<f64>;
+    fn float(&self, index: usize) -> Option<f64>;
     /// Appends `[time,"` for the point at `index`.
-    fn write_stamp(&self, out: &mut Vec<u8>, at: usize);
+    fn write_point_prefix(&self, out: &mut Vec<u8>, index: usize);
     /// Returns the histograms, each with the index of its point.
     fn histograms(&self) -> &[(u32, Arc<FloatHistogram>)];
     /// Returns the timestamp at `index`, in milliseconds.
-    fn t_ms(&self, at: usize) -> Option<i64>;
+    fn t_ms(&self, index: usize) -> Option<i64>;
 }
 
 /// A series with one point per step of a grid.
-struct Steps<'a> {
+struct GridSeries<'a> {
     floats: &'a [f64],
     histograms: &'a [(u32, Arc<FloatHistogram>)],
-    grid: Grid,
-    stamps: &'a Stamps,
+    grid: EvalGrid,
+    timestamps: &'a FormattedTimestamps,
 }
 
-impl Values for Steps<'_> {
+impl SeriesValues for GridSeries<'_> {
     fn len(&self) -> usize {
         self.floats.len()
     }
 
-    fn float(&self, at: usize) -> Option<f64> {
-        self.floats.get(at).copied().filter(|value| !is_absent(*value))
+    fn float(&self, index: usize) -> Option<f64> {
+        self.floats.get(index).copied().filter(|value| !is_absent(*value))
     }
 
-    fn write_stamp(&self, out: &mut Vec<u8>, at: usize) {
-        self.stamps.write(out, at);
+    fn write_point_prefix(&self, out: &mut Vec<u8>, index: usize) {
+        self.timestamps.write(out, index);
     }
 
     fn histograms(&self) -> &[(u32, Arc<FloatHistogram>)] {
         self.histograms
     }
 
-    fn t_ms(&self, at: usize) -> Option<i64> {
-        Some(self.grid.time(at))
+    fn t_ms(&self, index: usize) -> Option<i64> {
+        Some(self.grid.time(index))
     }
 }
 
-impl Values for Points {
+impl SeriesValues for SeriesPoints {
     fn len(&self) -> usize {
         self.t_ms.len()
     }
 
-    fn float(&self, at: usize) -> Option<f64> {
-        let value = self.floats.get(at).copied().filter(|value| !is_stale(*value))?;
-        self.histogram_at(at).is_none().then_some(value)
+    fn float(&self, index: usize) -> Option<f64> {
+        let value = self.floats.get(index).copied().filter(|value| !is_stale(*value))?;
+        self.histogram_at(index).is_none().then_some(value)
     }
 
-    fn write_stamp(&self, out: &mut Vec<u8>, at: usize) {
+    fn write_point_prefix(&self, out: &mut Vec<u8>, index: usize) {
         out.push(b'[');
-        write_timestamp(out, self.t_ms[at]);
+        write_timestamp(out, self.t_ms[index]);
         out.extend_from_slice(b",\"");
     }
 
@@ -223,8 +233,8 @@ impl Values for Points {
         &self.histograms
     }
 
-    fn t_ms(&self, at: usize) -> Option<i64> {
-        self.t_ms.get(at).copied()
+    fn t_ms(&self, index: usize) -> Option<i64> {
+        self.t_ms.get(index).copied()
     }
 }
 
@@ -232,44 +242,44 @@ impl Values for Points {
 /// finished.
 fn write_series(
     out: &mut Vec<u8>,
-    until: usize,
-    next: &mut Next,
+    max_len: usize,
+    position: &mut SeriesPosition,
     (separator, labels): (u8, &Labels),
-    values: &impl Values,
+    values: &impl SeriesValues,
 ) -> bool {
-    if matches!(next, Next::Labels) {
+    if matches!(position, SeriesPosition::Labels) {
         out.push(separator);
         out.extend_from_slice(b"{\"metric\":");
         write_labels(out, labels);
-        *next = Next::Float { at: 0, is_open: false };
+        *position = SeriesPosition::Float { index: 0, is_open: false };
     }
-    if let Next::Float { at, is_open } = next {
-        while *at < values.len() {
-            if out.len() >= until {
+    if let SeriesPosition::Float { index, is_open } = position {
+        while *index < values.len() {
+            if out.len() >= max_len {
                 return false;
             }
-            if let Some(value) = values.float(*at) {
+            if let Some(value) = values.float(*index) {
                 out.push(b',');
                 if !std::mem::replace(is_open, true) {
                     out.extend_from_slice(b"\"values\":[");
                 }
-                values.write_stamp(out, *at);
+                values.write_point_prefix(out, *index);
                 write_float(out, value);
                 out.extend_from_slice(b"\"]");
             }
-            *at += 1;
+            *index += 1;
         }
         if *is_open {
             out.push(b']');
         }
-        *next = Next::Histogram { at: 0, is_open: false };
+        *position = SeriesPosition::Histogram { index: 0, is_open: false };
     }
-    if let Next::Histogram { at, is_open } = next {
-        while let Some((place, histogram)) = values.histograms().get(*at) {
-            if out.len() >= until {
+    if let SeriesPosition::Histogram { index, is_open } = position {
+        while let Some((sample_index, histogram)) = values.histograms().get(*index) {
+            if out.len() >= max_len {
                 return false;
             }
-            if let Some(t_ms) = values.t_ms(*place as usize).filter(|_| !is_stale(histogram.sum)) {
+            if let Some(t_ms) = values.t_ms(*sample_index as usize).filter(|_| !is_stale(histogram.sum)) {
                 out.extend_from_slice(if *is_open { b",[" } else { b",\"histograms\":[[" });
                 *is_open = true;
                 write_timestamp(out, t_ms);
@@ -277,11 +287,11 @@ fn write_series(
                 write_histogram(out, histogram);
                 out.push(b']');
             }
-            *at += 1;
+            *index += 1;
         }
         out.extend_from_slice(if *is_open { b"]}" } else { b"}" });
     }
-    *next = Next::Labels;
+    *position = SeriesPosition::Labels;
     true
 }
 
@@ -294,7 +304,7 @@ pub(crate) fn write_point(out: &mut Vec<u8>, t_ms: i64, value: f64) {
     out.extend_from_slice(b"\"]");
 }
 
-fn write_instant(out: &mut Vec<u8>, column: &Column, grid: Grid) {
+fn write_instant(out: &mut Vec<u8>, column: &SeriesColumn, grid: EvalGrid) {
     out.extend_from_slice(b"{\"metric\":");
     write_labels(out, &column.labels);
     if let Some(histogram) = column.histogram_at(0) {
@@ -319,16 +329,16 @@ mod tests {
 
     #[track_caller]
     fn check(value: &QueryValue, shape: ResultShape, expected: &str) {
-        let grid = Grid { start_ms: 1000, end_ms: 2500, step_ms: 500 };
+        let grid = EvalGrid { start_ms: 1000, end_ms: 2500, step_ms: 500 };
         let mut out = Vec::new();
         write_result(&mut out, value, grid, shape);
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
     #[test]
-    fn results_are_as_prometheus_writes_them() {
+    fn matches_prometheus_result_format() {
         let labels = Labels::from_pairs([("__name__", "up"), ("job", "a")]);
-        let column = Column {
+        let column = SeriesColumn {
             labels: labels.clone(),
             drop_name: false,
             floats: vec![1.0, ABSENT, f64::NAN],
@@ -361,7 +371,7 @@ mod tests {
             ResultShape::Instant,
             r#""resultType":"string","result":[1,"a\"b"]"#,
         );
-        let points: Points = [Sample::float(5, 0.5)].into_iter().collect();
+        let points: SeriesPoints = [Sample::float(5, 0.5)].into_iter().collect();
         check(
             &QueryValue::Matrix(vec![(labels, points)]),
             ResultShape::Instant,
@@ -370,10 +380,10 @@ mod tests {
     }
 
     #[test]
-    fn histograms_stand_beside_floats() {
+    fn writes_floats_and_histograms_of_one_series() {
         let histogram =
             std::sync::Arc::new(tricord_model::FloatHistogram { count: 1.0, ..Default::default() });
-        let column = Column {
+        let column = SeriesColumn {
             labels: Labels::empty(),
             drop_name: false,
             floats: vec![1.0, ABSENT],
@@ -387,15 +397,16 @@ mod tests {
     }
 
     #[test]
-    fn long_series_are_cut_into_parts_and_read_as_one() {
+    fn splits_long_series_into_parts_that_form_valid_json() {
         let histogram = |count| Arc::new(FloatHistogram { count, ..FloatHistogram::default() });
-        let points: Points = (0..20_000).map(|at| Sample::float(at * 1000, at as f64 / 7.0)).collect();
-        let grid = Grid { start_ms: 0, end_ms: 9_999_000, step_ms: 1000 };
-        let column = |job: &str| Column {
+        let points: SeriesPoints =
+            (0..20_000).map(|index| Sample::float(index * 1000, index as f64 / 7.0)).collect();
+        let grid = EvalGrid { start_ms: 0, end_ms: 9_999_000, step_ms: 1000 };
+        let column = |job: &str| SeriesColumn {
             labels: Labels::from_pairs([("job", job)]),
             drop_name: false,
-            floats: (0..10_000).map(|at| if at < 5000 { f64::from(at) } else { ABSENT }).collect(),
-            histograms: (5000..10_000).map(|at| (at, histogram(f64::from(at)))).collect(),
+            floats: (0..10_000).map(|index| if index < 5000 { f64::from(index) } else { ABSENT }).collect(),
+            histograms: (5000..10_000).map(|index| (index, histogram(f64::from(index)))).collect(),
         };
         let series = vec![(Labels::empty(), points.clone()), (Labels::empty(), points)];
         let columns = vec![column("a"), column("b")];
@@ -403,11 +414,11 @@ mod tests {
             let (mut writer, mut out, mut parts) =
                 (ResultWriter::new(&value, grid, ResultShape::Range), vec![], 0);
             loop {
-                let before = out.len();
+                let start_len = out.len();
                 if !writer.write_part(&mut out) {
                     break;
                 }
-                assert!(out.len() - before < PART_BYTES + 1024, "{}", out.len() - before);
+                assert!(out.len() - start_len < MAX_PART_BYTES + 1024, "{}", out.len() - start_len);
                 parts += 1;
             }
             assert!(parts > 10, "{parts} parts");

@@ -15,8 +15,8 @@ pub fn write_labels(out: &mut Vec<u8>, labels: &Labels) {
 /// Appends names and values as an object.
 pub(crate) fn write_pairs<'a>(out: &mut Vec<u8>, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
     out.push(b'{');
-    for (at, (name, value)) in pairs.enumerate() {
-        if at > 0 {
+    for (index, (name, value)) in pairs.enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         write_string(out, name);
@@ -47,8 +47,8 @@ pub fn write_exemplars(out: &mut Vec<u8>, labels: &Labels, exemplars: &[Exemplar
 #[must_use]
 pub fn metadata_json(families: &[(String, Vec<MetricMetadata>)]) -> Vec<u8> {
     let mut out = vec![b'{'];
-    for (at, (family, entries)) in families.iter().enumerate() {
-        if at > 0 {
+    for (index, (family, entries)) in families.iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         write_string(&mut out, family);

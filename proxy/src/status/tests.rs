@@ -10,10 +10,10 @@ use super::*;
 use crate::http_status::HttpStatus;
 
 /// A metadata member that counts status calls. Each call waits for a permit before it responds.
-struct Counting {
-    asked: AtomicUsize,
+struct CountingMetadata {
+    calls: AtomicUsize,
     running: AtomicUsize,
-    allowed: Semaphore,
+    permits: Semaphore,
 }
 
 fn unused<T>() -> Result<T, WireError> {
@@ -23,7 +23,7 @@ fn unused<T>() -> Result<T, WireError> {
 macro_rules! unused {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
         #[async_trait::async_trait]
-        impl Metadata for Counting {
+        impl Metadata for CountingMetadata {
             $(async fn $method(&self, _: pb::$request) -> Result<pb::$response, WireError> {
                 unused()
             })*
@@ -32,9 +32,9 @@ macro_rules! unused {
                 &self,
                 _: pb::MetadataStatusRequest,
             ) -> Result<pb::MetadataStatusResponse, WireError> {
-                self.asked.fetch_add(1, Ordering::SeqCst);
-                assert_eq!(self.running.fetch_add(1, Ordering::SeqCst), 0, "two calls at a time");
-                self.allowed.acquire().await.unwrap().forget();
+                self.calls.fetch_add(1, Ordering::SeqCst);
+                assert_eq!(self.running.fetch_add(1, Ordering::SeqCst), 0, "status calls must not overlap");
+                self.permits.acquire().await.unwrap().forget();
                 self.running.fetch_sub(1, Ordering::SeqCst);
                 Ok(pb::MetadataStatusResponse { raft_term: 5, ..Default::default() })
             }
@@ -63,48 +63,54 @@ unused! {
     raft(RaftRequest) -> RaftResponse;
 }
 
-fn scene() -> (Arc<Counting>, ClusterStatus) {
+fn setup() -> (Arc<CountingMetadata>, ClusterStatusCache) {
     let zero = AtomicUsize::default;
-    let member = Arc::new(Counting { asked: zero(), running: zero(), allowed: Semaphore::new(0) });
-    (member.clone(), ClusterStatus::new(Cluster::local(member).unwrap()))
+    let member = Arc::new(CountingMetadata { calls: zero(), running: zero(), permits: Semaphore::new(0) });
+    (member.clone(), ClusterStatusCache::new(ClusterHandle::local(member).unwrap()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_askers_cost_one_call() {
-    let (member, status) = scene();
+async fn concurrent_requests_share_one_call() {
+    let (member, status) = setup();
     let now = Instant::now();
-    let mut waiting: Vec<_> = (0..50).map(|_| status.call(now)).collect();
+    let mut waiting: Vec<_> = (0..50).map(|_| status.join_or_start_call(now)).collect();
     // A call in flight is joined even after the TTL has expired.
-    waiting.extend((0..50).map(|_| status.call(now + FRESH * 2)));
-    member.allowed.add_permits(1);
-    for answer in &mut waiting {
-        let answer = answer.wait_for(Option::is_some).await.unwrap().clone().unwrap().unwrap();
-        let json: serde_json::Value = serde_json::from_slice(&answer).unwrap();
+    waiting.extend((0..50).map(|_| status.join_or_start_call(now + CACHE_TTL * 2)));
+    member.permits.add_permits(1);
+    for receiver in &mut waiting {
+        let body = receiver.wait_for(Option::is_some).await.unwrap().clone().unwrap().unwrap();
+        let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json["term"], 5);
     }
-    assert!(status.call(now + FRESH / 2).borrow().is_some(), "a fresh answer is given at once");
-    assert_eq!(member.asked.load(Ordering::SeqCst), 1);
-    member.allowed.add_permits(1);
-    status.call(now + FRESH).wait_for(Option::is_some).await.unwrap();
-    assert_eq!(member.asked.load(Ordering::SeqCst), 2);
+    assert!(
+        status.join_or_start_call(now + CACHE_TTL / 2).borrow().is_some(),
+        "a fresh result must be served from the cache"
+    );
+    assert_eq!(member.calls.load(Ordering::SeqCst), 1);
+    member.permits.add_permits(1);
+    status.join_or_start_call(now + CACHE_TTL).wait_for(Option::is_some).await.unwrap();
+    assert_eq!(member.calls.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_outlives_its_askers() {
-    let (member, status) = scene();
+async fn call_continues_after_clients_disconnect() {
+    let (member, status) = setup();
     let now = Instant::now();
     for _ in 0..50 {
-        drop(status.call(now));
+        drop(status.join_or_start_call(now));
     }
-    member.allowed.add_permits(1);
-    status.call(now).wait_for(Option::is_some).await.unwrap();
-    assert_eq!(member.asked.load(Ordering::SeqCst), 1);
+    member.permits.add_permits(1);
+    status.join_or_start_call(now).wait_for(Option::is_some).await.unwrap();
+    assert_eq!(member.calls.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn without_metadata_the_reason_is_told() {
-    let status = ClusterStatus::new(Cluster::fixed(tricord_routing::ShardMap::default()));
+async fn reports_unreachable_metadata_service() {
+    let status = ClusterStatusCache::new(ClusterHandle::fixed(tricord_routing::ShardMap::default()));
     let error = status.view().await.unwrap_err();
     assert_eq!(error.kind().status(), 503);
-    assert!(error.to_string().starts_with("no metadata leader answered"), "{error}");
+    assert!(
+        error.to_string().starts_with("cannot get the cluster status from the metadata leader"),
+        "{error}"
+    );
 }

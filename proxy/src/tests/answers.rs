@@ -3,9 +3,9 @@
 
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::value::Grid;
+use tricord_promql::value::EvalGrid;
 
-use super::cluster::{FakeCluster, escaped, example};
+use super::cluster::{FakeCluster, example_series, url_encode};
 use crate::render::{ResultShape, write_result};
 
 pub(super) const QUERIES: &[&str] = &[
@@ -96,7 +96,7 @@ pub(super) const QUERIES: &[&str] = &[
     "absent(rate(limits[1m])) or (sum(rate(limits[1m] @ 200)))",
 ];
 
-pub(super) const FAILING: &[&str] = &[
+pub(super) const FAILING_QUERIES: &[&str] = &[
     "rate({__name__=~\"k|tiny\"}[1m])",
     "label_replace(up, \"instance\", \"\", \"\", \"\")",
     "sum(label_replace(up, \"instance\", \"\", \"\", \"\"))",
@@ -105,35 +105,40 @@ pub(super) const FAILING: &[&str] = &[
 ];
 
 /// Returns the expected response body or error, by running the PromQL evaluator directly over all series.
-fn direct(query: &str, grid: Grid, shape: ResultShape) -> Result<String, String> {
-    direct_with(query, grid, shape, false)
+fn evaluate_locally(query: &str, grid: EvalGrid, shape: ResultShape) -> Result<String, String> {
+    evaluate_locally_with(query, grid, shape, false)
 }
 
-fn direct_with(query: &str, grid: Grid, shape: ResultShape, delayed: bool) -> Result<String, String> {
+fn evaluate_locally_with(
+    query: &str,
+    grid: EvalGrid,
+    shape: ResultShape,
+    delayed_name_removal: bool,
+) -> Result<String, String> {
     let expr = parse(query, &ParserOptions::default()).map_err(|error| error.to_string())?;
     let options = EvalOptions {
-        delayed_name_removal: delayed,
+        delayed_name_removal: delayed_name_removal,
         query_text: Some(query.into()),
         ..EvalOptions::new(grid)
     };
-    let evaluated = evaluate(&expr, grid, &example(), &NoSources, &options);
+    let evaluated = evaluate(&expr, grid, &example_series(), &NoSources, &options);
     let evaluated = evaluated.map_err(|error| error.to_string())?;
     let mut out = vec![b'{'];
     write_result(&mut out, &evaluated.value, grid, shape);
     out.push(b'}');
     let mut text = format!("{{\"status\":\"success\",\"data\":{}", String::from_utf8(out).unwrap());
-    for (key, notes) in
+    for (key, annotations) in
         [("warnings", &evaluated.annotations.warnings), ("infos", &evaluated.annotations.infos)]
     {
-        if !notes.is_empty() {
-            text.push_str(&format!(",\"{key}\":{}", serde_json::to_string(notes).unwrap()));
+        if !annotations.is_empty() {
+            text.push_str(&format!(",\"{key}\":{}", serde_json::to_string(annotations).unwrap()));
         }
     }
     text.push('}');
     Ok(text)
 }
 
-async fn asked(cluster: &FakeCluster, path: &str) -> Result<String, String> {
+async fn query_cluster(cluster: &FakeCluster, path: &str) -> Result<String, String> {
     let request = axum::http::Request::get(path).body(axum::body::Body::empty()).unwrap();
     let (status, _, body) = cluster.send(request).await;
     let text = String::from_utf8(body).unwrap();
@@ -145,49 +150,49 @@ async fn asked(cluster: &FakeCluster, path: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn any_number_of_shards_gives_the_engines_own_answer() {
-    let data = example();
-    for (shards, nodes, copies) in [(1, 1, 1), (3, 3, 1), (7, 3, 2)] {
-        let cluster = FakeCluster::new(&data, shards, nodes, copies);
-        for query in QUERIES.iter().chain(FAILING) {
-            let text = escaped(query);
-            let grid = Grid { start_ms: 100_000, end_ms: 500_000, step_ms: 20_000 };
+async fn results_match_local_evaluation_for_any_shard_count() {
+    let data = example_series();
+    for (shards, nodes, replicas) in [(1, 1, 1), (3, 3, 1), (7, 3, 2)] {
+        let cluster = FakeCluster::new(&data, shards, nodes, replicas);
+        for query in QUERIES.iter().chain(FAILING_QUERIES) {
+            let text = url_encode(query);
+            let grid = EvalGrid { start_ms: 100_000, end_ms: 500_000, step_ms: 20_000 };
             let path = format!("/api/v1/query_range?query={text}&start=100&end=500&step=20");
-            let expected = direct(query, grid, ResultShape::Range);
-            assert_eq!(asked(&cluster, &path).await, expected, "range {query} on {shards} shards");
-            assert_eq!(expected.is_err(), FAILING.contains(query), "{query}: {expected:?}");
+            let expected = evaluate_locally(query, grid, ResultShape::Range);
+            assert_eq!(query_cluster(&cluster, &path).await, expected, "range {query} on {shards} shards");
+            assert_eq!(expected.is_err(), FAILING_QUERIES.contains(query), "{query}: {expected:?}");
 
-            let expected = direct(query, Grid::instant(400_000), ResultShape::Instant);
+            let expected = evaluate_locally(query, EvalGrid::instant(400_000), ResultShape::Instant);
             let path = format!("/api/v1/query?query={text}&time=400");
-            assert_eq!(asked(&cluster, &path).await, expected, "instant {query} on {shards} shards");
+            assert_eq!(query_cluster(&cluster, &path).await, expected, "instant {query} on {shards} shards");
         }
     }
 }
 
 #[tokio::test]
-async fn ranges_are_answered_raw() {
-    let cluster = FakeCluster::new(&example(), 7, 3, 2);
+async fn range_vector_results_match_local_evaluation() {
+    let cluster = FakeCluster::new(&example_series(), 7, 3, 2);
     for query in ["up[1m]", "rate(requests_total[1m])[1m:30s]", "sum(up)[1m:15s]", "up[30s] @ 90 offset 10s"]
     {
-        let expected = direct(query, Grid::instant(400_000), ResultShape::Instant);
-        let path = format!("/api/v1/query?query={}&time=400", escaped(query));
-        assert_eq!(asked(&cluster, &path).await, expected, "{query}");
+        let expected = evaluate_locally(query, EvalGrid::instant(400_000), ResultShape::Instant);
+        let path = format!("/api/v1/query?query={}&time=400", url_encode(query));
+        assert_eq!(query_cluster(&cluster, &path).await, expected, "{query}");
     }
 }
 
 #[tokio::test]
-async fn names_that_go_late_travel_with_their_series() {
+async fn delayed_name_removal_matches_local_evaluation() {
     let config = crate::Config { delayed_name_removal: true, ..crate::Config::default() };
-    let cluster = FakeCluster::with(&example(), 7, 3, 2, config);
+    let cluster = FakeCluster::with_config(&example_series(), 7, 3, 2, config);
     for query in QUERIES.iter().chain(&[
         "sum by (__name__) (rate({__name__=~\"up|requests_total\"}[1m]))",
         "quantile by (__name__) (0.5, label_replace(rate(requests_total[1m]), \"a\", \"b\", \"\", \"\"))",
         "count_values by (__name__) (\"value\", rate({__name__=~\"up|requests_total\"}[1m]))",
         "rate({__name__=~\"k|tiny\"}[1m])",
     ]) {
-        let grid = Grid { start_ms: 100_000, end_ms: 500_000, step_ms: 20_000 };
-        let path = format!("/api/v1/query_range?query={}&start=100&end=500&step=20", escaped(query));
-        let expected = direct_with(query, grid, ResultShape::Range, true);
-        assert_eq!(asked(&cluster, &path).await, expected, "{query}");
+        let grid = EvalGrid { start_ms: 100_000, end_ms: 500_000, step_ms: 20_000 };
+        let path = format!("/api/v1/query_range?query={}&start=100&end=500&step=20", url_encode(query));
+        let expected = evaluate_locally_with(query, grid, ResultShape::Range, true);
+        assert_eq!(query_cluster(&cluster, &path).await, expected, "{query}");
     }
 }

@@ -7,14 +7,14 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use serde_json::json;
 
-use super::cluster::{FakeCluster, escaped, example};
+use super::cluster::{FakeCluster, example_series, url_encode};
 
 fn cluster() -> FakeCluster {
-    FakeCluster::new(&example(), 7, 3, 2)
+    FakeCluster::new(&example_series(), 7, 3, 2)
 }
 
 #[tokio::test]
-async fn save_and_test_of_grafana_passes() {
+async fn grafana_save_and_test_passes() {
     let cluster = cluster();
     let (status, body) = cluster.post("/api/v1/query", "query=1%2B1&time=4").await;
     assert_eq!(status, StatusCode::OK);
@@ -31,7 +31,7 @@ async fn save_and_test_of_grafana_passes() {
 }
 
 #[tokio::test]
-async fn both_prefixes_and_both_methods_answer() {
+async fn serves_get_and_post_under_both_prefixes() {
     let cluster = cluster();
     let (_, by_get) = cluster.get("/api/v1/query_range?query=sum(up)&start=100&end=200&step=50").await;
     let form = "query=sum%28up%29&start=100&end=200&step=50s";
@@ -41,7 +41,7 @@ async fn both_prefixes_and_both_methods_answer() {
 }
 
 #[tokio::test]
-async fn labels_series_and_values_are_listed() {
+async fn lists_labels_values_and_series() {
     let cluster = cluster();
     let (_, body) = cluster.get("/api/v1/labels").await;
     assert_eq!(body["data"], json!(["__name__", "code", "instance", "job", "le", "sign"]));
@@ -58,7 +58,7 @@ async fn labels_series_and_values_are_listed() {
 }
 
 #[tokio::test]
-async fn what_has_most_series_is_told() {
+async fn reports_cardinality() {
     let cluster = cluster();
     let (status, body) = cluster.get("/api/v1/cardinality/label_names?time=100&limit=2").await;
     let expected = json!({
@@ -89,22 +89,22 @@ async fn what_has_most_series_is_told() {
     let (_, body) = cluster.get("/api/v1/cardinality/active_series?selector=huge&time=100").await;
     let expected = json!([{ "__name__": "huge", "sign": "minus" }, { "__name__": "huge", "sign": "plus" }]);
     assert_eq!(body, json!({ "data": expected }));
-    for wrong in [
+    for invalid in [
         "label_values",
         "active_series",
         "label_names?limit=501",
         "label_names?since=-1s",
         "label_names?selector=%7B",
     ] {
-        let (status, body) = cluster.get(&format!("/api/v1/cardinality/{wrong}")).await;
-        assert_eq!((status, &body["errorType"]), (StatusCode::BAD_REQUEST, &json!("bad_data")), "{wrong}");
+        let (status, body) = cluster.get(&format!("/api/v1/cardinality/{invalid}")).await;
+        assert_eq!((status, &body["errorType"]), (StatusCode::BAD_REQUEST, &json!("bad_data")), "{invalid}");
     }
 }
 
 #[tokio::test]
-async fn mistakes_are_told_in_prometheus_words() {
+async fn errors_match_prometheus_messages() {
     let cluster = cluster();
-    let many = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
+    let too_many_points = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
     for (path, error) in [
         ("query?query=up&time=x", "invalid parameter \"time\": cannot parse \"x\" to a valid timestamp"),
         (
@@ -115,7 +115,7 @@ async fn mistakes_are_told_in_prometheus_words() {
             "query_range?query=up&start=2&end=1&step=1",
             "invalid parameter \"end\": end timestamp must not be before start time",
         ),
-        ("query_range?query=up&start=0&end=11001&step=1", many),
+        ("query_range?query=up&start=0&end=11001&step=1", too_many_points),
         (
             "query_range?query=up[1m]&start=0&end=1&step=1",
             "invalid parameter \"query\": invalid expression type \"range vector\" for range query, must be Scalar or instant Vector",
@@ -143,35 +143,35 @@ async fn mistakes_are_told_in_prometheus_words() {
         assert_eq!((status, &body["errorType"]), (StatusCode::BAD_REQUEST, &json!("bad_data")), "{path}");
         assert_eq!(body["error"], json!(error));
     }
-    let (_, body) = cluster.get(&format!("/api/v1/query?query={}", escaped("sum(up"))).await;
+    let (_, body) = cluster.get(&format!("/api/v1/query?query={}", url_encode("sum(up"))).await;
     assert!(
         body["error"].as_str().unwrap().starts_with("invalid parameter \"query\": 1:7: parse error: "),
         "{body}"
     );
     let (status, body) =
-        cluster.get(&format!("/api/v1/query?time=400&query={}", escaped("up * on (job) up"))).await;
+        cluster.get(&format!("/api/v1/query?time=400&query={}", url_encode("up * on (job) up"))).await;
     assert_eq!((status, &body["errorType"]), (StatusCode::UNPROCESSABLE_ENTITY, &json!("execution")));
 }
 
 #[tokio::test]
-async fn a_request_may_look_back_further_or_less() {
+async fn request_can_override_lookback_delta() {
     let cluster = cluster();
     // The last samples are at 600 s.
-    for (lookback, found) in [("", 12), ("99s", 0), ("100", 0), ("101", 12), ("-1", 12)] {
+    for (lookback, count) in [("", 12), ("99s", 0), ("100", 0), ("101", 12), ("-1", 12)] {
         let path = format!("/api/v1/query?query=up&time=700&lookback_delta={lookback}");
         let (_, body) = cluster.get(&path).await;
-        assert_eq!(body["data"]["result"].as_array().unwrap().len(), found, "{lookback}: {body}");
+        assert_eq!(body["data"]["result"].as_array().unwrap().len(), count, "{lookback}: {body}");
         let path =
             format!("/api/v1/query_range?query=up&start=700&end=710&step=20&lookback_delta={lookback}");
         let (_, body) = cluster.get(&path).await;
-        assert_eq!(body["data"]["result"].as_array().unwrap().len(), found, "{lookback}: {body}");
+        assert_eq!(body["data"]["result"].as_array().unwrap().len(), count, "{lookback}: {body}");
     }
 }
 
 #[tokio::test]
-async fn lists_are_cut_at_a_limit_and_say_so() {
+async fn limit_truncates_results_with_warning() {
     let cluster = cluster();
-    for (path, all) in [
+    for (path, total) in [
         ("query?query=up&time=400", 12),
         ("query?query=up[1m]&time=400", 12),
         ("query_range?query=up&start=400&end=410&step=5", 12),
@@ -179,19 +179,19 @@ async fn lists_are_cut_at_a_limit_and_say_so() {
         ("labels?", 6),
         ("label/__name__/values?", 7),
     ] {
-        for limit in [0, 1, all, all + 1] {
+        for limit in [0, 1, total, total + 1] {
             let (_, body) = cluster.get(&format!("/api/v1/{path}&limit={limit}")).await;
             let list = body["data"].as_array().or(body["data"]["result"].as_array()).unwrap().len();
-            let cut = limit == 1;
-            assert_eq!(list, if cut { 1 } else { all }, "{path} {limit}: {body}");
-            let warnings = if cut { json!(["results truncated due to limit"]) } else { json!(null) };
+            let is_truncated = limit == 1;
+            assert_eq!(list, if is_truncated { 1 } else { total }, "{path} {limit}: {body}");
+            let warnings = if is_truncated { json!(["results truncated due to limit"]) } else { json!(null) };
             assert_eq!(body["warnings"], warnings, "{path} {limit}");
         }
     }
 }
 
 #[tokio::test]
-async fn metadata_knows_no_families_from_no_limit() {
+async fn metadata_distinguishes_zero_limit_from_no_limit() {
     let cluster = cluster();
     for (parameters, entries) in [
         ("", 2),
@@ -203,15 +203,15 @@ async fn metadata_knows_no_families_from_no_limit() {
     ] {
         let (_, body) = cluster.get(&format!("/api/v1/metadata?{parameters}")).await;
         let families = body["data"].as_object().unwrap();
-        let found = families.get("up").map_or(0, |entries| entries.as_array().unwrap().len());
-        assert_eq!(found, entries, "{parameters}: {body}");
+        let count = families.get("up").map_or(0, |entries| entries.as_array().unwrap().len());
+        assert_eq!(count, entries, "{parameters}: {body}");
     }
     let (status, _) = cluster.get("/api/v1/metadata?limit=all").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
 }
 
 #[tokio::test]
-async fn forms_in_parts_are_read_as_others() {
+async fn accepts_multipart_forms() {
     let cluster = cluster();
     let post = async |path: &str, pairs: &[(&str, &str)], end: &str| {
         let part = |(name, value): &(&str, &str)| {
@@ -233,22 +233,22 @@ async fn forms_in_parts_are_read_as_others() {
 }
 
 #[tokio::test]
-async fn the_admin_api_is_off() {
-    for what in ["delete_series", "clean_tombstones", "snapshot"] {
-        let (status, body) = cluster().post(&format!("/api/v1/admin/tsdb/{what}"), "").await;
+async fn admin_api_is_disabled_by_default() {
+    for endpoint in ["delete_series", "clean_tombstones", "snapshot"] {
+        let (status, body) = cluster().post(&format!("/api/v1/admin/tsdb/{endpoint}"), "").await;
         assert_eq!((status, &body["errorType"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unavailable")));
     }
 }
 
 #[tokio::test]
-async fn a_tenant_must_have_a_valid_name() {
+async fn rejects_invalid_tenant_name() {
     let request = Request::get("/api/v1/labels").header("X-Scope-OrgID", "a/b").body(Body::empty()).unwrap();
     let (status, _, body) = cluster().send(request).await;
     assert_eq!(status, StatusCode::BAD_REQUEST, "{}", String::from_utf8_lossy(&body));
 }
 
 #[tokio::test]
-async fn large_answers_are_compressed_for_those_who_take_it() {
+async fn compresses_large_responses_if_client_accepts_gzip() {
     let path = "/api/v1/query_range?query=requests_total&start=0&end=600&step=5";
     let request = Request::get(path).header("Accept-Encoding", "gzip").body(Body::empty()).unwrap();
     let (status, headers, body) = cluster().send(request).await;
@@ -257,10 +257,12 @@ async fn large_answers_are_compressed_for_those_who_take_it() {
 }
 
 #[tokio::test]
-async fn explain_tells_what_ran_where() {
+async fn explain_reports_pushdown_and_statistics() {
     let cluster = cluster();
-    let path =
-        format!("/api/v1/explain?time=400&query={}", escaped("sum by (job) (rate(requests_total[1m])) > 1"));
+    let path = format!(
+        "/api/v1/explain?time=400&query={}",
+        url_encode("sum by (job) (rate(requests_total[1m])) > 1")
+    );
     let (_, body) = cluster.get(&path).await;
     let data = &body["data"];
     assert_eq!(data["proxy"], json!("<part 0> > 1"));
@@ -284,7 +286,7 @@ async fn explain_tells_what_ran_where() {
 }
 
 #[tokio::test]
-async fn explain_runs_a_query_only_where_that_is_wanted() {
+async fn explain_runs_query_only_if_requested() {
     let cluster = cluster();
     for (parameters, analyzed) in
         [("", false), ("&time=400", true), ("&time=400&analyze=false", false), ("&analyze=true", true)]
@@ -303,7 +305,7 @@ async fn explain_runs_a_query_only_where_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn texts_are_formatted_and_parsed() {
+async fn formats_and_parses_queries() {
     let cluster = cluster();
     let (_, body) = cluster.get("/api/v1/format_query?query=sum(up)by(job)").await;
     assert_eq!(body["data"], json!("sum by (job) (up)"));
@@ -315,7 +317,7 @@ async fn texts_are_formatted_and_parsed() {
 }
 
 #[tokio::test]
-async fn lists_without_content_are_empty_and_flush_reaches_every_node() {
+async fn status_endpoints_succeed_and_flush_reaches_every_node() {
     let cluster = cluster();
     for path in [
         "rules",

@@ -15,37 +15,37 @@ use serde_json::Value;
 use tower::ServiceExt;
 use tricord_fragment::trace::TraceSummary;
 use tricord_fragment::{
-    Cardinality, Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody,
+    CardinalityStats, Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody,
 };
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::{
-    Epoch, HumanDuration, Labels, Matcher, MetricMetadata, NodeId, Points, Sample, ShardId, SpanRecord,
+    Epoch, HumanDuration, Labels, Matcher, MetricMetadata, NodeId, Sample, SeriesPoints, ShardId, SpanRecord,
     Tenant, TraceId,
 };
 use tricord_promql::eval::{
     AggregateParam, EvalOptions, NoSources, PartialSpec, evaluate_part, evaluate_partial,
 };
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::storage::{Selection, Storage, StorageError};
-use tricord_proxy_engine::Metrics;
+use tricord_promql::storage::{SelectRequest, Storage, StorageError};
+use tricord_proxy_engine::EngineMetrics;
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap, series_shard};
 use tricord_runtime::MemoryBudget;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 
-use super::logs::{Logs, Stream};
-use crate::{Config, Deps, Proxy};
+use super::logs::{MemoryLogs, TestStream};
+use crate::{Config, Proxy, ProxyDeps};
 
 /// In-memory series and their samples.
 #[derive(Clone, Default)]
-pub(super) struct Memory(pub(super) Vec<(Labels, Points)>);
+pub(super) struct MemoryStorage(pub(super) Vec<(Labels, SeriesPoints)>);
 
-impl Storage for Memory {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
-        let within = |t_ms: i64| t_ms > selection.after_ms && t_ms <= selection.until_ms;
-        let mut found: Vec<(Labels, Points)> = Vec::new();
+impl Storage for MemoryStorage {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
+        let in_range = |t_ms: i64| t_ms > selection.after_ms && t_ms <= selection.until_ms;
+        let mut found: Vec<(Labels, SeriesPoints)> = Vec::new();
         for (labels, points) in self.0.iter().filter(|(labels, _)| matches(labels, selection.matchers)) {
-            let points: Points = points.iter().filter(|sample| within(sample.t_ms)).collect();
+            let points: SeriesPoints = points.iter().filter(|sample| in_range(sample.t_ms)).collect();
             if !points.is_empty() {
                 found.push((labels.clone(), points));
             }
@@ -60,93 +60,93 @@ fn matches(labels: &Labels, matchers: &[Matcher]) -> bool {
 }
 
 /// A tenant's series by shard, and its logs.
-type OfTenant = (HashMap<ShardId, Memory>, Logs);
+type TenantData = (HashMap<ShardId, MemoryStorage>, MemoryLogs);
 
 /// A data node with in-memory data and fault injection.
 #[derive(Default)]
 pub(super) struct FakeNode {
     /// The series of all shards. A request reads only the shards that it lists.
-    pub(super) shards: HashMap<ShardId, Memory>,
+    pub(super) shards: HashMap<ShardId, MemoryStorage>,
     /// The logs of all shards.
-    pub(super) logs: Mutex<Logs>,
+    pub(super) logs: Mutex<MemoryLogs>,
     /// Per-tenant data. Tenants without an entry share `shards` and `logs`.
-    of_tenants: Mutex<HashMap<String, OfTenant>>,
+    tenant_data: Mutex<HashMap<String, TenantData>>,
     /// Errors for upcoming execute and delete calls. Each call pops one.
-    pub(super) refusals: Mutex<Vec<WireError>>,
+    pub(super) injected_errors: Mutex<Vec<WireError>>,
     /// Shards for which this node reports corruption.
-    pub(super) damaged: Mutex<Vec<ShardId>>,
+    pub(super) corrupt_shards: Mutex<Vec<ShardId>>,
     /// Whether the node has lost its lease, and so serves only requests that accept stale data.
-    pub(super) lapsed: AtomicBool,
+    pub(super) lease_expired: AtomicBool,
     /// Whether execute calls never return.
     pub(super) hangs: AtomicBool,
     /// The delete requests that the node accepted.
     pub(super) deletes: Mutex<Vec<pb::DeleteRequest>>,
     /// The number of pending deletes to report after cleaning tombstones.
-    pub(super) deletes_left: AtomicUsize,
+    pub(super) pending_deletes: AtomicUsize,
     /// The number of execute calls received.
-    pub(super) asked: AtomicUsize,
+    pub(super) execute_calls: AtomicUsize,
 }
 
 impl FakeNode {
     fn run(&self, request: &pb::ExecuteRequest) -> Result<Partial, WireError> {
-        if let Some(refusal) = self.refusals.lock().pop() {
-            return Err(refusal);
+        if let Some(error) = self.injected_errors.lock().pop() {
+            return Err(error);
         }
-        if self.lapsed.load(Ordering::Relaxed) && !request.may_be_behind {
+        if self.lease_expired.load(Ordering::Relaxed) && !request.may_be_behind {
             return Err(WireError::new(ErrorKind::NotServing, "may not answer at the moment"));
         }
-        if request.shards.iter().any(|shard| self.damaged.lock().contains(&ShardId(shard.shard))) {
+        if request.shards.iter().any(|shard| self.corrupt_shards.lock().contains(&ShardId(shard.shard))) {
             return Err(WireError::new(ErrorKind::Corrupt, "damaged by the test"));
         }
         let fragment = Fragment::decode(&request.fragment).unwrap();
-        let of_tenants = self.of_tenants.lock();
-        let own = of_tenants.get(&request.tenant);
-        let logs = own.map_or_else(|| self.logs.lock().clone(), |(_, logs)| logs.clone());
+        let tenant_data = self.tenant_data.lock();
+        let tenant_override = tenant_data.get(&request.tenant);
+        let logs = tenant_override.map_or_else(|| self.logs.lock().clone(), |(_, logs)| logs.clone());
         if let Some(partial) = logs.run(request, &fragment) {
             return partial;
         }
-        let shards = own.map_or(&self.shards, |(shards, _)| shards);
-        let mut memory = Memory::default();
+        let shards = tenant_override.map_or(&self.shards, |(shards, _)| shards);
+        let mut storage = MemoryStorage::default();
         for shard in &request.shards {
-            memory.0.extend(shards.get(&ShardId(shard.shard)).cloned().unwrap_or_default().0);
+            storage.0.extend(shards.get(&ShardId(shard.shard)).cloned().unwrap_or_default().0);
         }
-        run(&memory, &fragment.body)
+        run_fragment(&storage, &fragment.body)
     }
 }
 
-fn run(memory: &Memory, body: &FragmentBody) -> Result<Partial, WireError> {
+fn run_fragment(storage: &MemoryStorage, body: &FragmentBody) -> Result<Partial, WireError> {
     let series = |query: &LabelQuery| -> Vec<Labels> {
-        let any = |labels: &Labels| {
+        let matches_any = |labels: &Labels| {
             query.matchers.is_empty() || query.matchers.iter().any(|set| matches(labels, set))
         };
-        let found: BTreeSet<Labels> = memory.0.iter().map(|(l, _)| l.clone()).filter(any).collect();
+        let found: BTreeSet<Labels> = storage.0.iter().map(|(l, _)| l.clone()).filter(matches_any).collect();
         found.into_iter().collect()
     };
-    let names = |names: BTreeSet<String>| Partial::of(PartialBody::Names(names.into_iter().collect()));
+    let names = |names: BTreeSet<String>| Partial::new(PartialBody::Names(names.into_iter().collect()));
     Ok(match body {
-        FragmentBody::Promql(fragment) => return run_promql(memory, fragment),
+        FragmentBody::Promql(fragment) => return run_promql(storage, fragment),
         FragmentBody::Raw(query) => {
-            let selection = Selection {
+            let selection = SelectRequest {
                 matchers: &query.matchers[0],
                 after_ms: query.start_ms - 1,
                 until_ms: query.end_ms,
                 max_samples: u64::MAX,
                 any_order: false,
             };
-            let series = memory.select(&selection).unwrap();
+            let series = storage.select(&selection).unwrap();
             let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
             let stats = FragmentStats { samples, series: series.len() as u64, ..FragmentStats::default() };
-            Partial { stats, ..Partial::of(PartialBody::Raw(series)) }
+            Partial { stats, ..Partial::new(PartialBody::Raw(series)) }
         }
         FragmentBody::Estimate(query) => {
-            let within = |t_ms: &&i64| (query.start_ms..=query.end_ms).contains(*t_ms);
+            let in_range = |t_ms: &&i64| (query.start_ms..=query.end_ms).contains(*t_ms);
             let matching = series(query);
-            let points = memory.0.iter().filter(|(labels, _)| matching.contains(labels));
-            let samples = points.map(|(_, points)| points.t_ms.iter().filter(within).count() as u64).sum();
+            let points = storage.0.iter().filter(|(labels, _)| matching.contains(labels));
+            let samples = points.map(|(_, points)| points.t_ms.iter().filter(in_range).count() as u64).sum();
             let series = matching.len() as u64;
-            Partial::of(PartialBody::Estimate(tricord_fragment::Estimate { series, samples }))
+            Partial::new(PartialBody::Estimate(tricord_fragment::CostEstimate { series, samples }))
         }
-        FragmentBody::Series(query) => Partial::of(PartialBody::Series(series(query))),
+        FragmentBody::Series(query) => Partial::new(PartialBody::Series(series(query))),
         FragmentBody::LabelNames(query) => names(
             series(query)
                 .iter()
@@ -156,17 +156,17 @@ fn run(memory: &Memory, body: &FragmentBody) -> Result<Partial, WireError> {
         FragmentBody::LabelValues { name, query } => {
             names(series(query).iter().filter_map(|labels| labels.get(name).map(str::to_owned)).collect())
         }
-        FragmentBody::Exemplars(_) => Partial::of(PartialBody::Exemplars(vec![])),
+        FragmentBody::Exemplars(_) => Partial::new(PartialBody::Exemplars(vec![])),
         FragmentBody::Metadata { .. } => {
             let entry =
                 |help: &str| ("up".to_owned(), MetricMetadata { help: help.into(), ..Default::default() });
-            Partial::of(PartialBody::Metadata(vec![entry("a"), entry("b")]))
+            Partial::new(PartialBody::Metadata(vec![entry("a"), entry("b")]))
         }
         FragmentBody::Cardinality { .. } => {
-            let counts = Cardinality { series: memory.0.len() as u64, ..Cardinality::default() };
-            Partial::of(PartialBody::Cardinality(counts))
+            let counts = CardinalityStats { series: storage.0.len() as u64, ..CardinalityStats::default() };
+            Partial::new(PartialBody::Cardinality(counts))
         }
-        FragmentBody::TraceById(query) => Partial::of(PartialBody::Spans(vec![SpanRecord {
+        FragmentBody::TraceById(query) => Partial::new(PartialBody::Spans(vec![SpanRecord {
             trace_id: TraceId(query.trace_id),
             span_id: [1; 8],
             start_ns: 1,
@@ -179,13 +179,16 @@ fn run(memory: &Memory, body: &FragmentBody) -> Result<Partial, WireError> {
         }])),
         FragmentBody::TraceSearch(_) | FragmentBody::Traceql(_) => {
             let found = |id| TraceSummary { trace_id: [id; 16], ..TraceSummary::default() };
-            Partial::of(PartialBody::Traces(vec![found(1), found(2)]))
+            Partial::new(PartialBody::Traces(vec![found(1), found(2)]))
         }
         _ => return Err(WireError::new(ErrorKind::Invalid, "not part of this test")),
     })
 }
 
-fn run_promql(memory: &Memory, fragment: &tricord_fragment::PromqlFragment) -> Result<Partial, WireError> {
+fn run_promql(
+    storage: &MemoryStorage,
+    fragment: &tricord_fragment::PromqlFragment,
+) -> Result<Partial, WireError> {
     let mut expr = parse(&fragment.expr, &ParserOptions::default()).unwrap();
     let nodes = expr.number_nodes();
     let options = EvalOptions {
@@ -195,12 +198,13 @@ fn run_promql(memory: &Memory, fragment: &tricord_fragment::PromqlFragment) -> R
         histogram_stats: fragment.histogram_stats,
         ..EvalOptions::new(fragment.query)
     };
-    let failed = |error: tricord_promql::eval::EvalError| WireError::new(ErrorKind::Limit, error.to_string());
-    let (body, notes, stats) = match &fragment.aggregate {
+    let to_wire_error =
+        |error: tricord_promql::eval::EvalError| WireError::new(ErrorKind::Limit, error.to_string());
+    let (body, annotations, stats) = match &fragment.aggregate {
         None => {
-            let (columns, notes, stats) =
-                evaluate_part(&expr, fragment.grid, memory, &NoSources, &options).map_err(failed)?;
-            (PartialBody::Columns(columns), notes, stats)
+            let (columns, annotations, stats) =
+                evaluate_part(&expr, fragment.grid, storage, &NoSources, &options).map_err(to_wire_error)?;
+            (PartialBody::Columns(columns), annotations, stats)
         }
         Some(spec) => {
             let param = match spec.param.as_slice() {
@@ -208,11 +212,11 @@ fn run_promql(memory: &Memory, fragment: &tricord_fragment::PromqlFragment) -> R
                 [value] => AggregateParam::Constant(*value),
                 values => AggregateParam::Steps(values.to_vec()),
             };
-            let spec = PartialSpec::numbered(spec.op, spec.grouping.clone(), param, nodes);
-            let (groups, notes, stats) =
-                evaluate_partial(&spec, &expr, fragment.grid, memory, &NoSources, &options)
-                    .map_err(failed)?;
-            (PartialBody::Groups(groups), notes, stats)
+            let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, nodes);
+            let (groups, annotations, stats) =
+                evaluate_partial(&spec, &expr, fragment.grid, storage, &NoSources, &options)
+                    .map_err(to_wire_error)?;
+            (PartialBody::Groups(groups), annotations, stats)
         }
     };
     let stats = FragmentStats {
@@ -222,7 +226,7 @@ fn run_promql(memory: &Memory, fragment: &tricord_fragment::PromqlFragment) -> R
         steps: stats.steps,
         ..FragmentStats::default()
     };
-    Ok(Partial { notes, stats, truncated: false, body })
+    Ok(Partial { notes: annotations, stats, truncated: false, body })
 }
 
 #[async_trait::async_trait]
@@ -232,10 +236,13 @@ impl DataNode for FakeNode {
     }
 
     async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, WireError> {
-        if let Some(refusal) = self.refusals.lock().pop() {
-            return Err(refusal);
+        if let Some(error) = self.injected_errors.lock().pop() {
+            return Err(error);
         }
-        let done = |of: &pb::ShardEpoch| pb::ShardWriteResult { shard: of.shard, ..Default::default() };
+        let done = |shard_epoch: &pb::ShardEpoch| pb::ShardWriteResult {
+            shard: shard_epoch.shard,
+            ..Default::default()
+        };
         let shards = request.shards.iter().map(done).collect();
         self.deletes.lock().push(request);
         Ok(pb::WriteResponse { shards })
@@ -268,21 +275,21 @@ impl DataNode for FakeNode {
         &self,
         request: pb::ExecuteRequest,
     ) -> Result<ResponseStream<pb::ExecuteChunk>, WireError> {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.execute_calls.fetch_add(1, Ordering::Relaxed);
         if self.hangs.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
         // Use 100-byte chunks, because a stream may split a partial at any offset.
         let bytes = self.run(&request)?.encode().map_err(WireError::internal)?;
-        let chunk = |piece: &[u8]| pb::ExecuteChunk { partial: piece.to_vec().into(), ends_partial: false };
-        let chunks: Vec<_> = bytes.chunks(100).map(|piece| Ok(chunk(piece))).collect();
+        let chunk = |bytes: &[u8]| pb::ExecuteChunk { partial: bytes.to_vec().into(), ends_partial: false };
+        let chunks: Vec<_> = bytes.chunks(100).map(|bytes| Ok(chunk(bytes))).collect();
         Ok(futures::stream::iter(chunks).boxed())
     }
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, WireError> {
         let merged = u64::from(request.merge);
-        let left = if request.clean { self.deletes_left.load(Ordering::Relaxed) } else { 0 };
-        let deletes_left = left as u64;
+        let pending = if request.clean { self.pending_deletes.load(Ordering::Relaxed) } else { 0 };
+        let deletes_left = pending as u64;
         Ok(pb::FlushResponse { windows: 2, bytes: 10, merged, merged_bytes: merged * 7, deletes_left })
     }
 
@@ -292,21 +299,21 @@ impl DataNode for FakeNode {
 }
 
 /// Distributes series over shards with the production routing function.
-fn spread(tenant: &Tenant, data: &Memory, shards: u32) -> HashMap<ShardId, Memory> {
-    let mut parts: HashMap<ShardId, Memory> = HashMap::new();
+fn partition_by_shard(tenant: &Tenant, data: &MemoryStorage, shards: u32) -> HashMap<ShardId, MemoryStorage> {
+    let mut by_shard: HashMap<ShardId, MemoryStorage> = HashMap::new();
     for series in &data.0 {
-        parts.entry(series_shard(tenant, &series.0, shards)).or_default().0.push(series.clone());
+        by_shard.entry(series_shard(tenant, &series.0, shards)).or_default().0.push(series.clone());
     }
-    parts
+    by_shard
 }
 
 /// A proxy over fake nodes.
 pub(super) struct FakeCluster {
     pub(super) nodes: Vec<Arc<FakeNode>>,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: ClusterHandle,
     pub(super) proxy: Proxy,
     router: Router,
-    metrics: Metrics,
+    metrics: EngineMetrics,
     /// The process's memory budget.
     pub(super) memory: MemoryBudget,
 }
@@ -314,26 +321,32 @@ pub(super) struct FakeCluster {
 impl FakeCluster {
     /// Creates a cluster that stores `data` in `shards` shards, each replicated on `replicas` of the `nodes`
     /// nodes.
-    pub(super) fn new(data: &Memory, shards: u32, nodes: u64, copies: u64) -> Self {
-        Self::with(data, shards, nodes, copies, Config::default())
+    pub(super) fn new(data: &MemoryStorage, shards: u32, nodes: u64, replicas: u64) -> Self {
+        Self::with_config(data, shards, nodes, replicas, Config::default())
     }
 
     /// Like [`FakeCluster::new`], with custom proxy settings.
-    pub(super) fn with(data: &Memory, shards: u32, nodes: u64, copies: u64, config: Config) -> Self {
-        Self::within(1 << 30, data, (shards, nodes, copies), config)
-    }
-
-    /// Like [`FakeCluster::with`], with a process memory limit in bytes.
-    pub(super) fn within(
-        memory: u64,
-        data: &Memory,
-        (shards, nodes, copies): (u32, u64, u64),
+    pub(super) fn with_config(
+        data: &MemoryStorage,
+        shards: u32,
+        nodes: u64,
+        replicas: u64,
         config: Config,
     ) -> Self {
-        let parts = spread(&Tenant::default(), data, shards);
+        Self::with_memory_limit(1 << 30, data, (shards, nodes, replicas), config)
+    }
+
+    /// Like [`FakeCluster::with_config`], with a process memory limit in bytes.
+    pub(super) fn with_memory_limit(
+        memory_limit: u64,
+        data: &MemoryStorage,
+        (shards, nodes, replicas): (u32, u64, u64),
+        config: Config,
+    ) -> Self {
+        let by_shard = partition_by_shard(&Tenant::default(), data, shards);
         let configs = (0..shards).map(|shard| {
             let in_sync: Vec<_> =
-                (0..copies).map(|copy| NodeId((u64::from(shard) + copy) % nodes + 1)).collect();
+                (0..replicas).map(|replica| NodeId((u64::from(shard) + replica) % nodes + 1)).collect();
             let primary = in_sync.first().copied();
             ShardConfig { shard: ShardId(shard), epoch: Epoch(1), primary, in_sync, joining: vec![] }
         });
@@ -352,14 +365,14 @@ impl FakeCluster {
             cluster_id: "test".to_owned(),
             shards: configs.collect(),
             nodes: infos.collect(),
-            replicas: copies as u32,
+            replicas: replicas as u32,
             min_insync: 1,
             ..ShardMap::default()
         };
-        let cluster = Cluster::fixed(map);
+        let cluster = ClusterHandle::fixed(map);
         let fakes: Vec<_> = (1..=nodes)
             .map(|id| {
-                let node = Arc::new(FakeNode { shards: parts.clone(), ..FakeNode::default() });
+                let node = Arc::new(FakeNode { shards: by_shard.clone(), ..FakeNode::default() });
                 cluster.set_local(NodeId(id), node.clone());
                 node
             })
@@ -370,8 +383,8 @@ impl FakeCluster {
             hedge_after: HumanDuration::from_millis(50),
             ..config
         };
-        let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(memory));
-        let deps = Deps {
+        let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(memory_limit));
+        let deps = ProxyDeps {
             cluster: cluster.clone(),
             metrics,
             memory: memory.clone(),
@@ -389,12 +402,12 @@ impl FakeCluster {
     }
 
     /// Gives a tenant its own series and log streams.
-    pub(super) fn hold(&self, tenant: &str, data: &Memory, streams: &[Stream]) {
+    pub(super) fn set_tenant_data(&self, tenant: &str, data: &MemoryStorage, streams: &[TestStream]) {
         let shards = self.cluster.map().shards.len() as u32;
-        let parts = spread(&Tenant::new(tenant).unwrap(), data, shards);
+        let by_shard = partition_by_shard(&Tenant::new(tenant).unwrap(), data, shards);
         for node in &self.nodes {
-            let logs = Logs { streams: streams.to_vec(), shards };
-            node.of_tenants.lock().insert(tenant.to_owned(), (parts.clone(), logs));
+            let logs = MemoryLogs { streams: streams.to_vec(), shards };
+            node.tenant_data.lock().insert(tenant.to_owned(), (by_shard.clone(), logs));
         }
     }
 
@@ -402,15 +415,15 @@ impl FakeCluster {
         self.router.clone()
     }
 
-    pub(super) fn metrics(&self) -> &Metrics {
+    pub(super) fn metrics(&self) -> &EngineMetrics {
         &self.metrics
     }
 
     /// Polls until `condition` is true. Panics after 30 seconds.
-    pub(super) async fn until(&self, mut holds: impl FnMut(&Self) -> bool) {
+    pub(super) async fn wait_until(&self, mut condition: impl FnMut(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(30);
-        while !holds(self) {
-            assert!(Instant::now() < deadline, "it never came to that");
+        while !condition(self) {
+            assert!(Instant::now() < deadline, "timed out waiting for the condition");
             tokio::task::yield_now().await;
         }
     }
@@ -436,16 +449,16 @@ impl FakeCluster {
 }
 
 /// Percent-encodes every byte of `text`.
-pub(super) fn escaped(text: &str) -> String {
+pub(super) fn url_encode(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
 /// Returns 3 jobs with 4 instances each, scraped every 15 s from 0 to 600 s, and a few series without
 /// `instance`.
-pub(super) fn example() -> Memory {
+pub(super) fn example_series() -> MemoryStorage {
     let mut series = Vec::new();
     let mut add = |pairs: &[(&str, &str)], value: &dyn Fn(i64) -> f64| {
-        let points = (0..=40).map(|at| Sample::float(at * 15_000, value(at))).collect();
+        let points = (0..=40).map(|index| Sample::float(index * 15_000, value(index))).collect();
         series.push((Labels::from_pairs(pairs.iter().copied()), points));
     };
     for job in 0..3i64 {
@@ -453,26 +466,26 @@ pub(super) fn example() -> Memory {
             let (j, i) = (format!("job-{job}"), format!("host-{instance}:9100"));
             let target = [("job", j.as_str()), ("instance", i.as_str())];
             let seed = (job * 4 + instance + 1) as f64;
-            add(&[("__name__", "up"), target[0], target[1]], &|at| f64::from(at % 7 != instance));
-            add(&[("__name__", "requests_total"), target[0], target[1], ("code", "200")], &|at| {
-                at as f64 * seed * 1.1
+            add(&[("__name__", "up"), target[0], target[1]], &|index| f64::from(index % 7 != instance));
+            add(&[("__name__", "requests_total"), target[0], target[1], ("code", "200")], &|index| {
+                index as f64 * seed * 1.1
             });
-            add(&[("__name__", "requests_total"), target[0], target[1], ("code", "500")], &|at| {
-                at as f64 * seed / 3.0
+            add(&[("__name__", "requests_total"), target[0], target[1], ("code", "500")], &|index| {
+                index as f64 * seed / 3.0
             });
             for (bucket, le) in ["0.1", "0.5", "1", "+Inf"].into_iter().enumerate() {
                 let rate = seed * (bucket + 1) as f64;
-                add(&[("__name__", "latency_bucket"), target[0], target[1], ("le", le)], &|at| {
-                    at as f64 * rate
+                add(&[("__name__", "latency_bucket"), target[0], target[1], ("le", le)], &|index| {
+                    index as f64 * rate
                 });
             }
         }
         let j = format!("job-{job}");
         add(&[("__name__", "limits"), ("job", &j)], &|_| 10.0 * (job + 1) as f64);
     }
-    add(&[("__name__", "tiny")], &|at| 1e-17 * at as f64);
-    add(&[("__name__", "huge"), ("sign", "plus")], &|at| 1e300 + at as f64);
-    add(&[("__name__", "huge"), ("sign", "minus")], &|at| -1e300 + at as f64);
+    add(&[("__name__", "tiny")], &|index| 1e-17 * index as f64);
+    add(&[("__name__", "huge"), ("sign", "plus")], &|index| 1e300 + index as f64);
+    add(&[("__name__", "huge"), ("sign", "minus")], &|index| -1e300 + index as f64);
     add(&[("__name__", "k")], &|_| 2.0);
-    Memory(series)
+    MemoryStorage(series)
 }

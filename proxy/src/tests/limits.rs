@@ -8,23 +8,24 @@ use serde_json::json;
 use tower::ServiceExt;
 use tricord_model::ByteSize;
 
-use super::cluster::{FakeCluster, escaped, example};
+use super::cluster::{FakeCluster, example_series, url_encode};
 use crate::Config;
 
-async fn refused(config: Config, path: &str) -> (StatusCode, String, String) {
-    let cluster = FakeCluster::with(&example(), 3, 3, 1, config);
+async fn query_error(config: Config, path: &str) -> (StatusCode, String, String) {
+    let cluster = FakeCluster::with_config(&example_series(), 3, 3, 1, config);
     let (status, body) = cluster.get(&format!("/api/v1/{path}")).await;
     let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
     (status, text("errorType"), text("error"))
 }
 
 #[tokio::test]
-async fn too_many_samples_are_refused_with_the_setting_that_bounds_them() {
-    let few = || Config { max_samples: 20, ..Config::default() };
+async fn sample_limit_error_names_setting() {
+    let low_limit = || Config { max_samples: 20, ..Config::default() };
     for query in
         ["up[10m]", "sum(sum(requests_total))", "quantile_over_time(scalar(k) / 4, requests_total[1m])"]
     {
-        let (status, kind, text) = refused(few(), &format!("query?time=400&query={}", escaped(query))).await;
+        let (status, kind, text) =
+            query_error(low_limit(), &format!("query?time=400&query={}", url_encode(query))).await;
         let got = (status, kind.as_str());
         assert_eq!(got, (StatusCode::UNPROCESSABLE_ENTITY, "execution"), "{query}: {text}");
         assert!(text.contains("would load too many samples into memory"), "{query}: {text}");
@@ -33,16 +34,16 @@ async fn too_many_samples_are_refused_with_the_setting_that_bounds_them() {
 }
 
 #[tokio::test]
-async fn too_many_bytes_are_refused_with_the_setting_that_bounds_them() {
-    let few = Config { max_partial_bytes: ByteSize::new(100), ..Config::default() };
-    let (status, kind, text) = refused(few, "query_range?query=up&start=0&end=600&step=1").await;
+async fn byte_limit_error_names_setting() {
+    let low_limit = Config { max_partial_bytes: ByteSize::new(100), ..Config::default() };
+    let (status, kind, text) = query_error(low_limit, "query_range?query=up&start=0&end=600&step=1").await;
     assert_eq!((status, kind.as_str()), (StatusCode::UNPROCESSABLE_ENTITY, "execution"), "{text}");
     assert!(text.contains("more than 100 bytes") && text.contains("max_partial_bytes"), "{text}");
 }
 
 #[tokio::test]
-async fn what_takes_too_long_is_told_how_to_get_more_time() {
-    let cluster = FakeCluster::new(&example(), 1, 1, 1);
+async fn timeout_error_names_setting() {
+    let cluster = FakeCluster::new(&example_series(), 1, 1, 1);
     cluster.nodes[0].hangs.store(true, Ordering::Relaxed);
     let (status, body) = cluster.get("/api/v1/query?query=up&time=400&timeout=20ms").await;
     assert_eq!((status, &body["errorType"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("timeout")));
@@ -51,30 +52,30 @@ async fn what_takes_too_long_is_told_how_to_get_more_time() {
 }
 
 #[tokio::test]
-async fn one_runs_one_waits_and_more_are_refused() {
+async fn rejects_queries_when_queue_is_full() {
     let config = Config { max_concurrent_queries: 1, max_queued_queries: 1, ..Config::default() };
-    let cluster = FakeCluster::with(&example(), 1, 1, 1, config);
+    let cluster = FakeCluster::with_config(&example_series(), 1, 1, 1, config);
     cluster.nodes[0].hangs.store(true, Ordering::Relaxed);
-    let ask = || {
+    let start_query = || {
         let request = Request::get("/api/v1/query?query=up&time=400").body(Body::empty()).unwrap();
         tokio::spawn(cluster.router().oneshot(request))
     };
-    let running = ask();
-    cluster.until(|cluster| cluster.metrics().running.get() == 1).await;
-    let waiting = ask();
-    cluster.until(|cluster| cluster.metrics().queued.get() == 1).await;
-    let response = ask().await.unwrap().unwrap();
+    let running = start_query();
+    cluster.wait_until(|cluster| cluster.metrics().running.get() == 1).await;
+    let waiting = start_query();
+    cluster.wait_until(|cluster| cluster.metrics().queued.get() == 1).await;
+    let response = start_query().await.unwrap().unwrap();
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     assert!(response.headers().contains_key("retry-after"));
-    assert_eq!(cluster.metrics().refused.get(), 1);
+    assert_eq!(cluster.metrics().rejected.get(), 1);
     let (_, body) = cluster.get("/api/v1/labels").await;
     let text = body["error"].as_str().unwrap();
     assert!(text.contains("max_concurrent_queries") && text.contains("max_queued_queries"), "{text}");
     // A disconnect frees the query's slot, whether the query is queued or running.
     waiting.abort();
-    cluster.until(|cluster| cluster.metrics().queued.get() == 0).await;
+    cluster.wait_until(|cluster| cluster.metrics().queued.get() == 0).await;
     running.abort();
-    cluster.until(|cluster| cluster.metrics().running.get() == 0).await;
+    cluster.wait_until(|cluster| cluster.metrics().running.get() == 0).await;
     cluster.nodes[0].hangs.store(false, Ordering::Relaxed);
     let (status, _) = cluster.get("/api/v1/query?query=up&time=400").await;
     assert_eq!(status, StatusCode::OK);

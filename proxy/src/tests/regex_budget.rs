@@ -4,28 +4,28 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
 
-use super::cluster::{FakeCluster, Memory, escaped};
+use super::cluster::{FakeCluster, MemoryStorage, url_encode};
 
 /// A pattern that compiles to about 1 MiB.
-fn pattern(at: usize) -> String {
-    format!(r"\pL{{20}}x{at}")
+fn pattern(index: usize) -> String {
+    format!(r"\pL{{20}}x{index}")
 }
 
 /// Returns 150 copies of `item`, with a different pattern in place of each `RE`.
 fn repeated(item: &str, separator: &str) -> String {
-    let copies: Vec<String> = (0..150).map(|at| item.replace("RE", &pattern(at))).collect();
+    let copies: Vec<String> = (0..150).map(|index| item.replace("RE", &pattern(index))).collect();
     copies.join(separator)
 }
 
 async fn check_rejected(request: Request<Body>) {
     let route = request.uri().path().to_owned();
-    let (status, _, body) = FakeCluster::new(&Memory::default(), 1, 1, 1).send(request).await;
+    let (status, _, body) = FakeCluster::new(&MemoryStorage::default(), 1, 1, 1).send(request).await;
     let text = String::from_utf8_lossy(&body);
     assert!(status == StatusCode::BAD_REQUEST && text.contains("memory limit"), "{route}: {status}: {text}");
 }
 
 #[tokio::test]
-async fn a_query_with_many_large_expressions_is_rejected() {
+async fn rejects_query_with_many_large_regexes() {
     for (route, query) in [
         ("/api/v1/query?query", format!("up{{{}}}", repeated("a!~`RE`", ","))),
         ("/api/v1/query?query", repeated(r#"label_replace(up, "a", "", "b", `RE`)"#, " or ")),
@@ -36,20 +36,21 @@ async fn a_query_with_many_large_expressions_is_rejected() {
         ),
         ("/tempo/api/search?q", format!("{{{}}}", repeated("name=~`RE`", "||"))),
     ] {
-        let path = format!("{route}={}", escaped(&query));
+        let path = format!("{route}={}", url_encode(&query));
         check_rejected(Request::get(path).body(Body::empty()).unwrap()).await;
     }
 }
 
 #[tokio::test]
-async fn the_selectors_of_a_request_share_the_budget() {
-    let selector = |at: usize| format!("match[]={}", escaped(&format!("{{a=~`{}`}}", pattern(at))));
+async fn selectors_of_one_request_share_budget() {
+    let selector = |index: usize| format!("match[]={}", url_encode(&format!("{{a=~`{}`}}", pattern(index))));
     let selectors: Vec<String> = (0..150).map(selector).collect();
     for route in ["/api/v1/series", "/loki/api/v1/series"] {
         let path = format!("{route}?{}", selectors.join("&"));
         check_rejected(Request::get(path).body(Body::empty()).unwrap()).await;
     }
-    let query = (0..150).fold(ReadQuery::named("up", 0, 1), |query, at| query.and(2, "a", &pattern(at)));
+    let query = (0..150)
+        .fold(ReadQuery::for_metric("up", 0, 1), |query, index| query.with_matcher(2, "a", &pattern(index)));
     let body = remote_read_body(&[query], &[]).unwrap();
     check_rejected(Request::post("/api/v1/read").body(Body::from(body)).unwrap()).await;
 }

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::cluster::{FakeCluster, escaped, example};
+use super::cluster::{FakeCluster, example_series, url_encode};
 
-async fn stats(cluster: &FakeCluster, path: &str, query: &str, stats: &str) -> (Value, Value) {
-    let (_, body) = cluster.get(&format!("/api/v1/{path}&stats={stats}&query={}", escaped(query))).await;
+async fn query_stats(cluster: &FakeCluster, path: &str, query: &str, stats: &str) -> (Value, Value) {
+    let (_, body) = cluster.get(&format!("/api/v1/{path}&stats={stats}&query={}", url_encode(query))).await;
     (body["data"]["stats"].clone(), body["warnings"].clone())
 }
 
@@ -15,7 +15,7 @@ fn counts(per_step: &Value) -> Vec<u64> {
 
 /// Queries from 100 s to 200 s with a 20 s step, each with its expected queryable samples and samples read
 /// per step. Samples are 15 s apart.
-const PER_STEP: &[(&str, [u64; 6], [u64; 6])] = &[
+const PER_STEP_CASES: &[(&str, [u64; 6], [u64; 6])] = &[
     ("1 + 2", [0; 6], [0; 6]),
     ("up", [12; 6], [12; 6]),
     ("up + up", [24; 6], [24; 6]),
@@ -39,12 +39,12 @@ const PER_STEP: &[(&str, [u64; 6], [u64; 6])] = &[
 ];
 
 #[tokio::test]
-async fn each_step_tells_its_samples() {
+async fn reports_samples_per_step() {
     for (shards, nodes) in [(1, 1), (7, 3)] {
-        let cluster = FakeCluster::new(&example(), shards, nodes, 1);
-        for (query, queryable, read) in PER_STEP {
+        let cluster = FakeCluster::new(&example_series(), shards, nodes, 1);
+        for (query, queryable, read) in PER_STEP_CASES {
             let (stats, warnings) =
-                stats(&cluster, "query_range?start=100&end=200&step=20", query, "all").await;
+                query_stats(&cluster, "query_range?start=100&end=200&step=20", query, "all").await;
             let samples = &stats["samples"];
             assert_eq!(warnings, Value::Null, "{query}");
             assert_eq!(counts(&samples["totalQueryableSamplesPerStep"]), queryable, "{query}");
@@ -57,24 +57,24 @@ async fn each_step_tells_its_samples() {
 
 #[tokio::test]
 async fn instant_queries_have_one_step() {
-    let cluster = FakeCluster::new(&example(), 7, 3, 2);
-    for (query, taken, read) in [
+    let cluster = FakeCluster::new(&example_series(), 7, 3, 2);
+    for (query, queryable, read) in [
         ("up", 12, 12),
         ("up[1m]", 48, 48),
         ("sum(up)[1m:15s]", 48, 48),
         ("max_over_time(sum(requests_total)[2m:15s])", 8, 192),
     ] {
-        let (stats, _) = stats(&cluster, "query?time=400.5", query, "all").await;
+        let (stats, _) = query_stats(&cluster, "query?time=400.5", query, "all").await;
         let samples = &stats["samples"];
-        assert_eq!(samples["totalQueryableSamplesPerStep"], json!([[400.5, taken]]), "{query}");
+        assert_eq!(samples["totalQueryableSamplesPerStep"], json!([[400.5, queryable]]), "{query}");
         assert_eq!(samples["samplesReadPerStep"], json!([[400.5, read]]), "{query}");
     }
 }
 
 #[tokio::test]
-async fn totals_come_without_steps_and_nothing_unasked() {
-    let cluster = FakeCluster::new(&example(), 7, 3, 2);
-    let (totals, warnings) = stats(&cluster, "query?time=400", "sum(up)", "true").await;
+async fn stats_parameter_selects_level_of_detail() {
+    let cluster = FakeCluster::new(&example_series(), 7, 3, 2);
+    let (totals, warnings) = query_stats(&cluster, "query?time=400", "sum(up)", "true").await;
     assert_eq!((&totals["samples"]["totalQueryableSamples"], warnings), (&json!(12), Value::Null));
     assert!(totals["samples"]["peakSamples"].as_u64().unwrap() > 0, "{totals}");
     assert!(totals["samples"].get("totalQueryableSamplesPerStep").is_none(), "{totals}");
@@ -82,9 +82,9 @@ async fn totals_come_without_steps_and_nothing_unasked() {
     let seconds = |name: &str| timings[name].as_f64().unwrap();
     assert!(seconds("execTotalTime") >= seconds("evalTotalTime"), "{timings}");
     assert!(seconds("evalTotalTime") >= seconds("queryPreparationTime") + seconds("innerEvalTime") - 1e-9);
-    let (none, _) = stats(&cluster, "query?time=400", "up", "").await;
+    let (none, _) = query_stats(&cluster, "query?time=400", "up", "").await;
     assert_eq!(none, Value::Null);
-    let (some, warnings) = stats(&cluster, "query?time=400", "up", "yes").await;
+    let (some, warnings) = query_stats(&cluster, "query?time=400", "up", "yes").await;
     assert_eq!(some["samples"]["samplesRead"], json!(12));
     let text = "value \"yes\" for parameter \"stats\" is deprecated and will be rejected in the next major release, \
                 use \"true\" or \"all\"";

@@ -7,25 +7,29 @@ use axum::http::{Request, StatusCode};
 use serde_json::Value;
 use tricord_model::NodeId;
 
-use super::cluster::{FakeCluster, escaped, example};
+use super::cluster::{FakeCluster, example_series, url_encode};
 
 #[tokio::test]
-async fn each_trace_that_a_search_finds_has_groups_of_its_own() {
-    let cluster = FakeCluster::new(&example(), 1, 1, 1);
+async fn search_keeps_separate_resource_groups_per_trace() {
+    let cluster = FakeCluster::new(&example_series(), 1, 1, 1);
     let (status, body) = cluster.get("/jaeger/api/v3/traces").await;
     let groups = body["result"]["resourceSpans"].as_array().map(Vec::len);
-    assert_eq!((status, groups), (StatusCode::OK, Some(2)), "both traces are of one resource: {body}");
+    assert_eq!(
+        (status, groups),
+        (StatusCode::OK, Some(2)),
+        "expected one group per trace, although they share a resource: {body}"
+    );
 }
 
 #[tokio::test]
-async fn a_trace_that_may_lack_its_newest_spans_says_so_on_every_way() {
-    let cluster = FakeCluster::new(&example(), 1, 3, 3);
+async fn all_trace_endpoints_report_stale_shards() {
+    let cluster = FakeCluster::new(&example_series(), 1, 3, 3);
     let mut map = (*cluster.cluster.map()).clone();
     map.version = 2;
     map.min_insync = 2;
     map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
     assert!(cluster.cluster.set_map(map));
-    cluster.nodes[0].lapsed.store(true, Ordering::Relaxed);
+    cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
     for path in [
         "/tempo/api/traces/1",
         "/tempo/api/v2/traces/1",
@@ -50,8 +54,8 @@ async fn a_trace_that_may_lack_its_newest_spans_says_so_on_every_way() {
 }
 
 #[tokio::test]
-async fn an_analysis_has_the_envelope_of_its_neighbours_and_says_what_is_wrong_with_a_request() {
-    let cluster = FakeCluster::new(&example(), 1, 1, 1);
+async fn analysis_uses_prometheus_envelope_for_results_and_errors() {
+    let cluster = FakeCluster::new(&example_series(), 1, 1, 1);
     let (status, body) = cluster.get("/api/v1/traces/1/analysis").await;
     assert_eq!((status, &body["status"]), (StatusCode::OK, &Value::from("success")), "{body}");
     assert_eq!(
@@ -61,25 +65,25 @@ async fn an_analysis_has_the_envelope_of_its_neighbours_and_says_what_is_wrong_w
     );
     let (_, body) = cluster.get("/api/v1/traces/1/analysis?view=calls&limit=7").await;
     assert_eq!(body["data"]["calls"][0]["calls"], 1, "{body}");
-    for (wrong, why) in [
-        ("xyz/analysis", "no trace id"),
+    for (invalid, expected) in [
+        ("xyz/analysis", "invalid trace ID"),
         ("1/analysis?view=all", "use analysis or calls"),
         ("1/analysis?limit=1001", "at most 1000"),
     ] {
-        let (status, body) = cluster.get(&format!("/api/v1/traces/{wrong}")).await;
+        let (status, body) = cluster.get(&format!("/api/v1/traces/{invalid}")).await;
         assert_eq!(
             (status, &body["errorType"]),
             (StatusCode::BAD_REQUEST, &Value::from("bad_data")),
-            "{wrong}"
+            "{invalid}"
         );
-        assert!(body["error"].as_str().unwrap().contains(why), "{wrong}: {body}");
+        assert!(body["error"].as_str().unwrap().contains(expected), "{invalid}: {body}");
     }
 }
 
 #[tokio::test]
-async fn explain_tells_what_a_query_asks_of_spans_and_runs_it_where_that_is_wanted() {
-    let cluster = FakeCluster::new(&example(), 3, 1, 1);
-    let query = escaped("{ name = \"x\" } >> { .a = 1 }");
+async fn explain_reports_span_filter_and_runs_query_if_requested() {
+    let cluster = FakeCluster::new(&example_series(), 3, 1, 1);
+    let query = url_encode("{ name = \"x\" } >> { .a = 1 }");
     let (status, body) = cluster.get(&format!("/tempo/api/explain?q={query}&limit=7")).await;
     let read = &body["data"]["tree"]["steps"][0]["steps"][0]["read"];
     assert_eq!((status, &body["data"]["analyzed"]), (StatusCode::OK, &Value::from(false)), "{body}");
@@ -97,7 +101,7 @@ async fn explain_tells_what_a_query_asks_of_spans_and_runs_it_where_that_is_want
     {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
-    let series = escaped("{} | rate() by(name)");
+    let series = url_encode("{} | rate() by(name)");
     let (_, body) =
         cluster.get(&format!("/tempo/api/explain?q={series}&since=1m&step=20s&analyze=false")).await;
     assert_eq!(body["data"]["grid"]["step_ms"], 20_000, "{body}");

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tricord_fragment::{Fragment, FragmentBody, Partial};
-use tricord_storage::Reader;
+use tricord_storage::StoreReader;
 use tricord_wire::Error;
 
 use super::limit::LimitCutoff;
-use super::metric::{self, Budget, PreparedFragment, labels};
+use super::metric::{self, FragmentBudget, PreparedFragment, labels};
 use super::{invalid, log, trace};
 
 /// Evaluates a fragment over a reader.
@@ -17,10 +17,10 @@ use super::{invalid, log, trace};
 /// `Limit` if the fragment exceeds a limit or its series do not allow the operation, `Invalid` if the
 /// fragment is invalid, `Cancelled` after `cancelled` is set, or a storage error.
 pub(crate) fn evaluate(
-    reader: &Reader,
+    reader: &StoreReader,
     fragment: &Fragment,
     prepared: Option<&PreparedFragment>,
-    budget: &Budget,
+    budget: &FragmentBudget,
     cutoff: &LimitCutoff,
     cancelled: &Arc<AtomicBool>,
 ) -> Result<Partial, Error> {
@@ -30,7 +30,7 @@ pub(crate) fn evaluate(
             Some(prepared) => prepared.run(reader, budget, cutoff),
             None => Err(invalid("the fragment was not prepared")),
         },
-        FragmentBody::Raw(query) => metric::raw(reader, query, budget, cutoff),
+        FragmentBody::Raw(query) => metric::evaluate_raw(reader, query, budget, cutoff),
         FragmentBody::LabelNames(query) => labels::names(reader, query, limits, cutoff),
         FragmentBody::LabelValues { name, query } => labels::values(reader, name, query, limits, cutoff),
         FragmentBody::Series(query) => labels::series(reader, query, limits, cutoff),
@@ -52,8 +52,8 @@ pub(crate) fn evaluate(
         FragmentBody::Traceql(query) => trace::traceql(reader, query, &limits, cancelled),
         FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
-        FragmentBody::LogLines(query) => log::lines(reader, fragment, query, cutoff),
-        FragmentBody::LogSeries(query) => log::series(reader, fragment, query),
-        FragmentBody::LogStreams(query) => log::streams(reader, fragment, query),
+        FragmentBody::LogLines(query) => log::evaluate_lines(reader, fragment, query, cutoff),
+        FragmentBody::LogSeries(query) => log::evaluate_series(reader, fragment, query),
+        FragmentBody::LogStreams(query) => log::evaluate_streams(reader, fragment, query),
     }
 }

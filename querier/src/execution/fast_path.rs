@@ -20,7 +20,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// The fingerprints of fragments whose last run was fast.
 #[derive(Debug)]
 pub(crate) struct FastPathCache {
-    known: Box<[AtomicU64]>,
+    slots: Box<[AtomicU64]>,
     hasher: RandomState,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct FragmentFingerprint(u64);
 
 impl Default for FastPathCache {
     fn default() -> Self {
-        Self { known: (0..CACHE_SLOTS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::default() }
+        Self { slots: (0..CACHE_SLOTS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::default() }
     }
 }
 
@@ -39,54 +39,65 @@ impl FastPathCache {
     pub(crate) fn fingerprint(
         &self,
         tenant: &Tenant,
-        shards: usize,
+        shard_count: usize,
         fragment: &Fragment,
     ) -> Option<FragmentFingerprint> {
         // Bucket the range's length and age by powers of two, because clients round the start and end, and
         // older data is usually on disk or absent.
-        let about = |start_ms: i64, end_ms: i64| {
+        let range_bucket = |start_ms: i64, end_ms: i64| {
             let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
             (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
         };
-        let of_list = |kind: u8, name: &str, query: &LabelQuery| {
+        let hash_label_query = |kind: u8, name: &str, query: &LabelQuery| {
             let matchers = query.matchers.iter().flatten();
-            let matchers = matchers.fold(0, |before: u64, matcher| {
-                self.hasher.hash_one((before, &matcher.name, matcher.op.as_str(), &matcher.value))
+            let matchers = matchers.fold(0, |hash: u64, matcher| {
+                self.hasher.hash_one((hash, &matcher.name, matcher.op.as_str(), &matcher.value))
             });
-            self.hasher.hash_one((kind, name, matchers, about(query.start_ms, query.end_ms), query.limit))
+            self.hasher.hash_one((
+                kind,
+                name,
+                matchers,
+                range_bucket(query.start_ms, query.end_ms),
+                query.limit,
+            ))
         };
-        let what = match &fragment.body {
+        let body_hash = match &fragment.body {
             FragmentBody::Promql(promql) => {
                 let grid = promql.grid;
                 let group = promql.aggregate.as_ref().map(|spec| (spec.op as u8, &spec.grouping.labels));
-                self.hasher.hash_one((&promql.expr, group, about(grid.start_ms, grid.end_ms), grid.step_ms))
+                self.hasher.hash_one((
+                    &promql.expr,
+                    group,
+                    range_bucket(grid.start_ms, grid.end_ms),
+                    grid.step_ms,
+                ))
             }
-            FragmentBody::LabelNames(query) => of_list(0, "", query),
-            FragmentBody::LabelValues { name, query } => of_list(1, name, query),
-            FragmentBody::Series(query) => of_list(2, "", query),
+            FragmentBody::LabelNames(query) => hash_label_query(0, "", query),
+            FragmentBody::LabelValues { name, query } => hash_label_query(1, name, query),
+            FragmentBody::Series(query) => hash_label_query(2, "", query),
             _ => return None,
         };
         // The top bit distinguishes a fingerprint from an empty slot.
-        Some(FragmentFingerprint(self.hasher.hash_one((tenant.as_str(), shards, what)) | 1 << 63))
+        Some(FragmentFingerprint(self.hasher.hash_one((tenant.as_str(), shard_count, body_hash)) | 1 << 63))
     }
 
     fn slot(&self, FragmentFingerprint(hash): FragmentFingerprint) -> &AtomicU64 {
-        &self.known[hash as usize % CACHE_SLOTS]
+        &self.slots[hash as usize % CACHE_SLOTS]
     }
 
-    fn has(&self, fingerprint: FragmentFingerprint) -> bool {
+    fn contains(&self, fingerprint: FragmentFingerprint) -> bool {
         self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
     }
 
     /// Removes a fingerprint at the start of a run, so that a failed or cancelled run does not count as fast.
     /// Returns whether the previous run was fast.
-    pub(crate) fn begin(&self, fingerprint: FragmentFingerprint) -> bool {
-        self.has(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
+    pub(crate) fn begin_run(&self, fingerprint: FragmentFingerprint) -> bool {
+        self.contains(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
     }
 
     /// Caches the fingerprint if the run was fast.
-    pub(crate) fn end(&self, fingerprint: FragmentFingerprint, took: Duration) {
-        if took <= FAST_PATH_THRESHOLD {
+    pub(crate) fn end_run(&self, fingerprint: FragmentFingerprint, elapsed: Duration) {
+        if elapsed <= FAST_PATH_THRESHOLD {
             self.slot(fingerprint).store(fingerprint.0, Ordering::Relaxed);
         }
     }
@@ -97,25 +108,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_has_ended_quickly_counts_as_quick() {
+    fn caches_only_completed_fast_runs() {
         let cache = FastPathCache::default();
         let fingerprint = |tenant: &str, start_ms: i64, length_ms: i64| {
             let query = LabelQuery { matchers: vec![], start_ms, end_ms: start_ms + length_ms, limit: 0 };
             let (body, limits) = (FragmentBody::LabelNames(query), Default::default());
             let fragment =
-                Fragment { now_ms: HOUR_MS + 16_000, horizon_ms: 0, past_logs: vec![], limits, body };
+                Fragment { now_ms: HOUR_MS + 16_000, horizon_ms: 0, expired_logs: vec![], limits, body };
             cache.fingerprint(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
         };
         let hour = fingerprint("shop", 0, 3_600_000);
-        assert!(!cache.begin(hour));
-        cache.end(hour, FAST_PATH_THRESHOLD / 2);
+        assert!(!cache.begin_run(hour));
+        cache.end_run(hour, FAST_PATH_THRESHOLD / 2);
         assert!(
-            !cache.has(fingerprint("bank", 0, 3_600_000)) && !cache.has(fingerprint("shop", 0, 86_400_000))
+            !cache.contains(fingerprint("bank", 0, 3_600_000))
+                && !cache.contains(fingerprint("shop", 0, 86_400_000))
         );
-        assert!(!cache.has(fingerprint("shop", -86_400_000, 3_600_000)), "yesterday may be another matter");
-        assert!(cache.begin(fingerprint("shop", 15_000, 3_601_000)), "it is the same a little later");
-        assert!(!cache.begin(hour), "that one has not ended");
-        cache.end(hour, FAST_PATH_THRESHOLD * 2);
-        assert!(!cache.begin(hour));
+        assert!(
+            !cache.contains(fingerprint("shop", -86_400_000, 3_600_000)),
+            "an older range has a different fingerprint"
+        );
+        assert!(
+            cache.begin_run(fingerprint("shop", 15_000, 3_601_000)),
+            "a slightly later range has the same fingerprint"
+        );
+        assert!(!cache.begin_run(hour), "the previous run has not finished");
+        cache.end_run(hour, FAST_PATH_THRESHOLD * 2);
+        assert!(!cache.begin_run(hour));
     }
 }

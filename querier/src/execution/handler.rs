@@ -16,13 +16,13 @@ use tricord_wire::{Error, ErrorKind, ResponseStream};
 use super::fast_path::{FastPathCache, FragmentFingerprint};
 use super::invalid;
 use super::response_stream::{EncodedResponse, ResponseEncoding};
-use super::task::Task;
-use super::workers::{Threads, run_parallel};
-use crate::metrics::Metrics;
-use crate::replica::Replicas;
+use super::task::FragmentTask;
+use super::workers::{QueryPools, run_parallel};
+use crate::metrics::QuerierMetrics;
+use crate::replica::ReplicaManager;
 
 /// The default and maximum timeout of a fragment.
-const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
+const MAX_FRAGMENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a fast-path fragment may occupy the thread that received it.
 const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
 
@@ -45,26 +45,26 @@ struct FragmentContext<'a> {
 
 /// Executes query fragments over the shards of this node.
 pub(crate) struct FragmentExecutor {
-    replicas: Arc<Replicas>,
-    threads: Threads,
+    replicas: Arc<ReplicaManager>,
+    threads: QueryPools,
     fast_path: Arc<FastPathCache>,
     /// New fragments are rejected while this many are waiting for a thread.
     max_queued: usize,
-    metrics: Metrics,
+    metrics: QuerierMetrics,
     scheduler: FairScheduler,
 }
 
 impl FragmentExecutor {
     /// Creates an executor that runs `max_concurrent` fragments at a time and queues up to `max_queued` more.
     pub(crate) fn new(
-        replicas: Arc<Replicas>,
+        replicas: Arc<ReplicaManager>,
         max_concurrent: usize,
         max_queued: usize,
         scheduler: FairScheduler,
         registry: &Registry,
-        metrics: Metrics,
+        metrics: QuerierMetrics,
     ) -> Self {
-        let threads = Threads::new(max_concurrent, registry);
+        let threads = QueryPools::new(max_concurrent, registry);
         Self { replicas, threads, scheduler, fast_path: Arc::default(), max_queued, metrics }
     }
 
@@ -77,41 +77,42 @@ impl FragmentExecutor {
         let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
         let tenant = self.scheduler.context(&request.tenant);
         let result = fair_scheduler::with_tenant(tenant, self.run(&request)).instrument(span).await;
-        self.count(result.as_ref().map(|answer| answer.len() as u64), started);
+        self.record_metrics(result.as_ref().map(|response| response.len() as u64), started);
         result.map(EncodedResponse::into_messages)
     }
 
-    fn count(&self, bytes: Result<u64, &Error>, started: Instant) {
-        self.metrics.query(bytes.map_or_else(|error| error.kind.as_str(), |_| "answered"));
+    fn record_metrics(&self, bytes: Result<u64, &Error>, started: Instant) {
+        self.metrics.record_fragment(bytes.map_or_else(|error| error.kind.as_str(), |_| "answered"));
         self.metrics.query_seconds.observe(started.elapsed().as_secs_f64());
         bytes.into_iter().for_each(|bytes| self.metrics.partial_bytes.observe(bytes as f64));
     }
 
     async fn run(&self, request: &pb::ExecuteRequest) -> Result<EncodedResponse, Error> {
-        self.replicas.check_meant(&request.cluster_id, 0)?;
+        self.replicas.check_recipient(&request.cluster_id, 0)?;
         let tenant = Tenant::new(&request.tenant)?;
         let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
         let shards: Vec<(ShardId, Epoch)> =
-            request.shards.iter().map(|part| (ShardId(part.shard), Epoch(part.epoch))).collect();
-        self.replicas.all_readable(&shards, request.may_be_behind)?;
-        if self.threads.computing.waiting() >= self.max_queued {
-            let text = "too many query fragments wait on this data node: come back shortly";
-            return Err(Error::overloaded(text, Duration::from_secs(1)));
+            request.shards.iter().map(|entry| (ShardId(entry.shard), Epoch(entry.epoch))).collect();
+        self.replicas.check_all_readable(&shards, request.may_be_behind)?;
+        if self.threads.compute.waiting() >= self.max_queued {
+            let message = "too many query fragments are queued on this data node; retry later or raise \
+                 querier.max_queued_queries";
+            return Err(Error::overloaded(message, Duration::from_secs(1)));
         }
-        let limit = match request.timeout_ms {
-            0 => MAX_QUERY_TIME,
-            ms => Duration::from_millis(ms).min(MAX_QUERY_TIME),
+        let time_limit = match request.timeout_ms {
+            0 => MAX_FRAGMENT_TIMEOUT,
+            ms => Duration::from_millis(ms).min(MAX_FRAGMENT_TIMEOUT),
         };
         let context = self.context(&tenant, &shards, &fragment);
         let inline = self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
-        let answer = match inline {
+        let response = match inline {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
-            None => self.run_in_pool(&context, fragment, encoding, limit).await?,
+            None => self.run_in_pool(&context, fragment, encoding, time_limit).await?,
         };
         // This process may have been paused during the query and lost its shards to other replicas.
-        self.replicas.all_readable(&shards, request.may_be_behind)?;
-        Ok(answer)
+        self.replicas.check_all_readable(&shards, request.may_be_behind)?;
+        Ok(response)
     }
 
     fn context<'a>(
@@ -129,32 +130,32 @@ impl FragmentExecutor {
     }
 
     fn is_fast_path(&self, context: &FragmentContext<'_>) -> bool {
-        context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin(fingerprint))
+        context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin_run(fingerprint))
     }
 
-    fn task(
+    fn create_task(
         &self,
         context: &FragmentContext<'_>,
         fragment: Fragment,
         cancelled: Arc<AtomicBool>,
-    ) -> Result<Task, Error> {
+    ) -> Result<FragmentTask, Error> {
         let shards = context.shards.iter().map(|(shard, _)| *shard).collect();
-        Task::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
+        FragmentTask::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
     }
 
     /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in
     /// the pool reports them.
     fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
         let work = || {
-            self.task(context, fragment.clone(), Arc::default())
+            self.create_task(context, fragment.clone(), Arc::default())
                 .ok()?
-                .at_once(context.started + INLINE_TIME_BUDGET)
+                .try_run_inline(context.started + INLINE_TIME_BUDGET)
         };
         let tenant = self.scheduler.context(context.tenant.as_str());
-        let mut partial = self.threads.computing.run_at_once(tenant.as_ref(), work)??;
-        let took = context.started.elapsed();
-        self.fast_path.end(context.fingerprint?, took);
-        partial.stats.micros = took.as_micros() as u64;
+        let mut partial = self.threads.compute.try_run_inline(tenant.as_ref(), work)??;
+        let elapsed = context.started.elapsed();
+        self.fast_path.end_run(context.fingerprint?, elapsed);
+        partial.stats.micros = elapsed.as_micros() as u64;
         Some(partial)
     }
 
@@ -164,32 +165,33 @@ impl FragmentExecutor {
         context: &FragmentContext<'_>,
         fragment: Fragment,
         encoding: ResponseEncoding,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<EncodedResponse, Error> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());
         let (max_bytes, fast_path) = (fragment.limits.max_bytes, Arc::clone(&self.fast_path));
         let (fingerprint, started) = (context.fingerprint, context.started);
-        let finish = move |task: &Task| {
+        let finish = move |task: &FragmentTask| {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;
             fair_scheduler::yield_if_throttled();
-            let answer = EncodedResponse::new(partial, max_bytes, encoding)?;
+            let response = EncodedResponse::new(partial, max_bytes, encoding)?;
             // A batched run on threads that have just woken takes about 1.5 times as long as an inline run.
-            if let Some((fingerprint, took)) = fingerprint.zip(task.computed()) {
-                fast_path.end(fingerprint, took * 2 / 3);
+            if let Some((fingerprint, elapsed)) = fingerprint.zip(task.compute_time()) {
+                fast_path.end_run(fingerprint, elapsed * 2 / 3);
             }
-            Ok(answer)
+            Ok(response)
         };
-        let task = self.task(context, fragment, cancelled)?;
+        let task = self.create_task(context, fragment, cancelled)?;
         let work = run_parallel(task, &self.threads, self.metrics.cancelled.clone(), finish);
-        let late = |_| Error::new(ErrorKind::Timeout, format!("a query fragment took longer than {limit:?}"));
-        timeout(limit, work).await.map_err(late)?
+        let timed_out =
+            |_| Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"));
+        timeout(time_limit, work).await.map_err(timed_out)?
     }
 }
 
 impl LocalNode for FragmentExecutor {
-    fn at_once(
+    fn try_execute_inline(
         &self,
         tenant: &Tenant,
         shards: &[(ShardId, Epoch)],
@@ -198,11 +200,11 @@ impl LocalNode for FragmentExecutor {
         let context =
             Some(self.context(tenant, shards, fragment)).filter(|context| self.is_fast_path(context))?;
         let _span = request_span(tenant.as_str(), &current_traceparent(), shards.len()).entered();
-        self.replicas.all_readable(shards, false).ok()?;
+        self.replicas.check_all_readable(shards, false).ok()?;
         let partial = self.run_inline(&context, fragment)?;
-        self.replicas.all_readable(shards, false).ok()?;
+        self.replicas.check_all_readable(shards, false).ok()?;
         let bytes = partial.body.encoded_len().ok().filter(|bytes| *bytes <= fragment.limits.max_bytes)?;
-        self.count(Ok(bytes), context.started);
+        self.record_metrics(Ok(bytes), context.started);
         Some((partial, bytes))
     }
 }

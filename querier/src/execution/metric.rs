@@ -10,40 +10,40 @@ use parking_lot::Mutex;
 use tricord_fragment::{
     AggregateSpec, FragmentStats, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
 };
-use tricord_model::{Labels, Points};
+use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
 use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoSources, PartialSpec};
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::storage::{Selection, Storage, StorageError};
-use tricord_promql::value::Grid;
+use tricord_promql::storage::{SelectRequest, Storage, StorageError};
+use tricord_promql::value::EvalGrid;
 use tricord_runtime::fair_scheduler;
 use tricord_wire::ErrorKind;
 
 use super::Error;
-use super::limit::{LimitCutoff, keep_first};
-use series_limit::run_over_first;
-use tricord_storage::Reader;
+use super::limit::{LimitCutoff, truncate_to_live_series};
+use series_limit::run_with_series_limit;
+use tricord_storage::StoreReader;
 
 /// The limits that all batches of a fragment share, and their usage so far.
-pub(crate) struct Budget {
+pub(crate) struct FragmentBudget {
     limits: QueryLimits,
     samples: AtomicU64,
     series: AtomicU64,
-    kept_bytes: AtomicU64,
+    result_bytes: AtomicU64,
 }
 
-impl Budget {
+impl FragmentBudget {
     pub(crate) fn new(limits: QueryLimits) -> Self {
-        let (samples, series, kept_bytes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
-        Self { limits, samples, series, kept_bytes }
+        let (samples, series, result_bytes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        Self { limits, samples, series, result_bytes }
     }
 
-    fn samples_left(&self) -> u64 {
+    fn remaining_samples(&self) -> u64 {
         self.limits.max_samples.saturating_sub(self.samples.load(Ordering::Relaxed))
     }
 
     /// Charges the series and their samples to the budget. Fails if either limit is exceeded.
-    fn read(&self, series: &[(Labels, Points)]) -> Result<(), String> {
+    fn charge_read(&self, series: &[(Labels, SeriesPoints)]) -> Result<(), String> {
         let samples: u64 = series.iter().map(|(_, points)| points.len() as u64).sum();
         if self.samples.fetch_add(samples, Ordering::Relaxed) + samples > self.limits.max_samples {
             return Err(too_many_samples(self.limits.max_samples));
@@ -60,17 +60,17 @@ impl Budget {
     }
 
     /// Charges the size of a batch's result, which stays in memory until all batches have finished.
-    pub(crate) fn keep(&self, partial: &Partial) -> Result<(), Error> {
+    pub(crate) fn charge_result(&self, partial: &Partial) -> Result<(), Error> {
         let bytes: u64 = match &partial.body {
             PartialBody::Columns(columns) => {
-                columns.iter().map(|column| column.floats.len() as u64 * 8 + SERIES_BYTES).sum()
+                columns.iter().map(|column| column.floats.len() as u64 * 8 + MIN_SERIES_LABEL_BYTES).sum()
             }
             PartialBody::Raw(series) => {
-                series.iter().map(|(_, points)| points.len() as u64 * 16 + SERIES_BYTES).sum()
+                series.iter().map(|(_, points)| points.len() as u64 * 16 + MIN_SERIES_LABEL_BYTES).sum()
             }
             _ => return Ok(()),
         };
-        if self.kept_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.limits.max_bytes {
+        if self.result_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.limits.max_bytes {
             return Err(super::too_many_bytes(self.limits.max_bytes));
         }
         Ok(())
@@ -78,58 +78,59 @@ impl Budget {
 }
 
 /// A lower bound for the size of a series' labels.
-const SERIES_BYTES: u64 = 32;
+const MIN_SERIES_LABEL_BYTES: u64 = 32;
 
 fn too_many_samples(limit: u64) -> String {
     format!(
-        "query processing would load too many samples into memory in query execution: more than {limit} on one data \
-         node; ask for fewer series or a shorter range, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)"
+        "query processing would load too many samples into memory in query execution: more than {limit} \
+         on one data node; select fewer series or a shorter range, or raise the proxy's max_samples \
+         (per-tenant limit: max-query-samples)"
     )
 }
 
 /// Implements the PromQL evaluator's storage trait over a storage reader.
-struct Samples<'a> {
-    reader: &'a Reader,
-    budget: &'a Budget,
+struct StorageAdapter<'a> {
+    reader: &'a StoreReader,
+    budget: &'a FragmentBudget,
     /// Series that sort after these labels are skipped.
-    last: Option<&'a Labels>,
+    last_series: Option<&'a Labels>,
     /// The first corruption error. The evaluator's error type has no kind for corruption, but the caller
     /// needs it to retry on another replica.
-    damage: Mutex<Option<Error>>,
+    corruption_error: Mutex<Option<Error>>,
 }
 
-impl Samples<'_> {
+impl StorageAdapter<'_> {
     /// Converts an evaluation error to an RPC error. A recorded corruption error takes precedence.
-    fn failure(&self, error: &EvalError) -> Error {
-        self.damage.lock().take().unwrap_or_else(|| failed(error))
+    fn map_error(&self, error: &EvalError) -> Error {
+        self.corruption_error.lock().take().unwrap_or_else(|| to_wire_error(error))
     }
 }
 
-impl Storage for Samples<'_> {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
-        let max_samples = selection.max_samples.min(self.budget.samples_left());
-        let Selection { matchers, after_ms, until_ms, .. } = *selection;
-        let series = self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last);
+impl Storage for StorageAdapter<'_> {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
+        let max_samples = selection.max_samples.min(self.budget.remaining_samples());
+        let SelectRequest { matchers, after_ms, until_ms, .. } = *selection;
+        let series = self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last_series);
         let mut series = series.map_err(|error| match error.kind() {
             ErrorKind::Limit => StorageError::Limit(too_many_samples(self.budget.limits.max_samples)),
             ErrorKind::Cancelled => StorageError::Cancelled,
             kind => {
-                let text = error.to_string();
+                let message = error.to_string();
                 if kind == ErrorKind::Corrupt {
-                    self.damage.lock().get_or_insert_with(|| error.into());
+                    self.corruption_error.lock().get_or_insert_with(|| error.into());
                 }
-                StorageError::Failed(text)
+                StorageError::Failed(message)
             }
         })?;
-        self.budget.read(&series).map_err(StorageError::Limit)?;
-        if !selection.any_order && self.last.is_none() {
+        self.budget.charge_read(&series).map_err(StorageError::Limit)?;
+        if !selection.any_order && self.last_series.is_none() {
             fair_scheduler::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
         }
         Ok(series)
     }
 
-    fn between(&self) {
-        self.reader.look_at_clock();
+    fn yield_point(&self) {
+        self.reader.check_deadline();
         fair_scheduler::yield_if_throttled();
     }
 }
@@ -138,10 +139,10 @@ impl Storage for Samples<'_> {
 pub(crate) struct PreparedFragment {
     expr: Expr,
     options: EvalOptions,
-    grid: Grid,
+    grid: EvalGrid,
     aggregate: Option<PartialSpec>,
     /// The maximum number of result series. 0 is unlimited.
-    first: u64,
+    series_limit: u64,
 }
 
 impl PreparedFragment {
@@ -153,7 +154,7 @@ impl PreparedFragment {
     ) -> Result<Self, Error> {
         let mut expr = parse(&fragment.expr, &ParserOptions::default())
             .map_err(|error| super::invalid(error.to_string()))?;
-        let nodes = expr.number_nodes();
+        let node_count = expr.number_nodes();
         let options = EvalOptions {
             lookback_ms: fragment.lookback_ms,
             delayed_name_removal: fragment.delayed_name_removal,
@@ -165,51 +166,59 @@ impl PreparedFragment {
             cancelled: Some(cancelled.clone()),
             ..EvalOptions::new(fragment.query)
         };
-        let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, nodes));
-        Ok(Self { expr, options, grid: fragment.grid, aggregate, first: fragment.first })
+        let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, node_count));
+        Ok(Self { expr, options, grid: fragment.grid, aggregate, series_limit: fragment.series_limit })
     }
 
     /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series
     /// that sort after `cutoff` are skipped.
     pub(crate) fn run(
         &self,
-        reader: &Reader,
-        budget: &Budget,
+        reader: &StoreReader,
+        budget: &FragmentBudget,
         cutoff: &LimitCutoff,
     ) -> Result<Partial, Error> {
-        let Some((selector, range)) = self.first_of() else { return self.run_up_to(reader, budget, None) };
-        run_over_first(reader, (&selector.matchers, range), self.first, cutoff, |last| {
-            let partial = self.run_up_to(reader, budget, last)?;
-            let found = if let PartialBody::Columns(columns) = &partial.body { columns.len() } else { 0 };
-            Ok((partial, found as u64))
+        let Some((selector, range)) = self.limitable_selector() else {
+            return self.run_up_to(reader, budget, None);
+        };
+        run_with_series_limit(reader, (&selector.matchers, range), self.series_limit, cutoff, |last_series| {
+            let partial = self.run_up_to(reader, budget, last_series)?;
+            let result_count =
+                if let PartialBody::Columns(columns) = &partial.body { columns.len() } else { 0 };
+            Ok((partial, result_count as u64))
         })
     }
 
     /// Returns the selector and its time range if the series limit can be applied before samples are read.
     /// That requires a bare selector, because any other expression may produce an annotation or an error for
     /// any series.
-    fn first_of(&self) -> Option<(&VectorSelector, (i64, i64))> {
+    fn limitable_selector(&self) -> Option<(&VectorSelector, (i64, i64))> {
         let ExprKind::VectorSelector(selector) = &self.expr.without_parens().kind else { return None };
         let is_plain = selector.mode == RangeMode::Default && self.aggregate.is_none();
-        let is_wanted = self.first > 0 && is_plain && !self.options.count_steps;
-        is_wanted.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
+        let can_limit = self.series_limit > 0 && is_plain && !self.options.count_steps;
+        can_limit.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
     }
 
     /// Like [`PreparedFragment::run`], but skips the series after `last_series`.
-    fn run_up_to(&self, reader: &Reader, budget: &Budget, last: Option<&Labels>) -> Result<Partial, Error> {
-        let storage = Samples { reader, budget, last, damage: Mutex::new(None) };
-        let (body, notes, stats) = match &self.aggregate {
+    fn run_up_to(
+        &self,
+        reader: &StoreReader,
+        budget: &FragmentBudget,
+        last_series: Option<&Labels>,
+    ) -> Result<Partial, Error> {
+        let storage = StorageAdapter { reader, budget, last_series, corruption_error: Mutex::new(None) };
+        let (body, annotations, stats) = match &self.aggregate {
             None => {
-                let (columns, notes, stats) =
+                let (columns, annotations, stats) =
                     eval::evaluate_part(&self.expr, self.grid, &storage, &NoSources, &self.options)
-                        .map_err(|error| storage.failure(&error))?;
-                (PartialBody::Columns(columns), notes, stats)
+                        .map_err(|error| storage.map_error(&error))?;
+                (PartialBody::Columns(columns), annotations, stats)
             }
             Some(spec) => {
-                let (groups, notes, stats) =
+                let (groups, annotations, stats) =
                     eval::evaluate_partial(spec, &self.expr, self.grid, &storage, &NoSources, &self.options)
-                        .map_err(|error| storage.failure(&error))?;
-                (PartialBody::Groups(groups), notes, stats)
+                        .map_err(|error| storage.map_error(&error))?;
+                (PartialBody::Groups(groups), annotations, stats)
             }
         };
         let stats = FragmentStats {
@@ -220,40 +229,41 @@ impl PreparedFragment {
             steps: stats.steps,
             ..FragmentStats::default()
         };
-        Ok(Partial { notes, stats, truncated: false, body })
+        Ok(Partial { notes: annotations, stats, truncated: false, body })
     }
 }
 
 /// Returns the raw samples of the series that match the query's single matcher set. With a limit, returns
 /// only the first series that have a value.
-pub(crate) fn raw(
-    reader: &Reader,
+pub(crate) fn evaluate_raw(
+    reader: &StoreReader,
     query: &LabelQuery,
-    budget: &Budget,
+    budget: &FragmentBudget,
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
     let matchers = match query.matchers.as_slice() {
         [matchers] => matchers,
         _ => return Err(super::invalid("raw samples need exactly one set of matchers")),
     };
-    let over = |text: String| Error::new(ErrorKind::Limit, text);
-    let select = |last: Option<&Labels>| {
+    let limit_error = |message: String| Error::new(ErrorKind::Limit, message);
+    let select = |last_series: Option<&Labels>| {
         // The query's start is inclusive, but the reader's start is exclusive.
         let range = (query.start_ms.saturating_sub(1), query.end_ms);
-        let series = reader.select_up_to(matchers, range, budget.samples_left(), last);
+        let series = reader.select_up_to(matchers, range, budget.remaining_samples(), last_series);
         let mut series = series.map_err(|error| match error.kind() {
-            ErrorKind::Limit => over(too_many_samples(budget.limits.max_samples)),
+            ErrorKind::Limit => limit_error(too_many_samples(budget.limits.max_samples)),
             _ => error.into(),
         })?;
-        budget.read(&series).map_err(over)?;
+        budget.charge_read(&series).map_err(limit_error)?;
         series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let found = if query.limit == 0 { 0 } else { keep_first(&mut series, query.limit) };
-        Ok((series, found))
+        let result_count =
+            if query.limit == 0 { 0 } else { truncate_to_live_series(&mut series, query.limit) };
+        Ok((series, result_count))
     };
     let range = (query.start_ms, query.end_ms);
     let series = match query.limit {
         0 => select(None)?.0,
-        limit => run_over_first(reader, (matchers, range), limit, cutoff, select)?,
+        limit => run_with_series_limit(reader, (matchers, range), limit, cutoff, select)?,
     };
     let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
     let stats = FragmentStats {
@@ -263,22 +273,22 @@ pub(crate) fn raw(
         peak_samples: samples,
         ..FragmentStats::default()
     };
-    Ok(Partial { stats, ..Partial::of(PartialBody::Raw(series)) })
+    Ok(Partial { stats, ..Partial::new(PartialBody::Raw(series)) })
 }
 
 /// Converts an aggregation to the evaluator's representation. `node_count` is the number of nodes in the
 /// aggregated expression.
-fn partial_spec(spec: &AggregateSpec, nodes: u32) -> PartialSpec {
+fn partial_spec(spec: &AggregateSpec, node_count: u32) -> PartialSpec {
     let param = match spec.param.as_slice() {
         [] => AggregateParam::None,
         [value] => AggregateParam::Constant(*value),
         values => AggregateParam::Steps(values.to_vec()),
     };
-    PartialSpec::numbered(spec.op, spec.grouping.clone(), param, nodes)
+    PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, node_count)
 }
 
 /// Converts an evaluation error to an RPC error.
-fn failed(error: &EvalError) -> Error {
+fn to_wire_error(error: &EvalError) -> Error {
     use tricord_wire::ErrorKind as K;
     let kind = match error.kind() {
         eval::ErrorKind::BadData => K::Invalid,
@@ -288,11 +298,12 @@ fn failed(error: &EvalError) -> Error {
         eval::ErrorKind::Canceled => K::Cancelled,
         eval::ErrorKind::Internal => K::Internal,
     };
-    let text = match error {
+    let message = match error {
         EvalError::TooManySamples(_) => format!(
-            "{error}: ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)"
+            "{error}: select fewer series, a shorter range or a longer step, or raise the proxy's \
+             max_samples (per-tenant limit: max-query-samples)"
         ),
         _ => error.to_string(),
     };
-    Error::new(kind, text)
+    Error::new(kind, message)
 }

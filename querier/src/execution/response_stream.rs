@@ -16,9 +16,9 @@ use tricord_wire::{Error, ResponseStream};
 use super::too_many_bytes;
 
 /// Maximum bytes of a partial per message.
-const CHUNK_BYTES: usize = 1 << 20;
+const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// Approximate bytes of spans per partial if the response can have several partials.
-const PART_BYTES: usize = 4 << 20;
+const TARGET_PARTIAL_BYTES: usize = 4 << 20;
 
 /// The response encoding that the caller accepts.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct EncodedResponse {
     encoding: ResponseEncoding,
     first: Bytes,
     /// Spans that are not encoded yet.
-    rest: IntoIter<SpanRecord>,
+    remaining_spans: IntoIter<SpanRecord>,
 }
 
 fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error> {
@@ -43,10 +43,10 @@ fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error>
 }
 
 /// Takes about [`TARGET_PARTIAL_BYTES`] of spans for the next partial.
-fn part(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
+fn take_next_spans(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
     let mut bytes = 0;
     let fits = |span: &&SpanRecord| {
-        let fits = bytes < PART_BYTES;
+        let fits = bytes < TARGET_PARTIAL_BYTES;
         bytes += span.span.len();
         fits
     };
@@ -64,11 +64,11 @@ impl EncodedResponse {
         max_bytes: u64,
         encoding: ResponseEncoding,
     ) -> Result<Self, Error> {
-        let mut rest = Vec::new().into_iter();
+        let mut remaining_spans = Vec::new().into_iter();
         if let PartialBody::Spans(spans) = &mut partial.body {
             if encoding.in_parts {
-                rest = std::mem::take(spans).into_iter();
-                *spans = part(&mut rest);
+                remaining_spans = std::mem::take(spans).into_iter();
+                *spans = take_next_spans(&mut remaining_spans);
             } else if partial.truncated {
                 // Older callers would treat a truncated trace as complete.
                 return Err(too_many_bytes(max_bytes));
@@ -77,7 +77,7 @@ impl EncodedResponse {
         let first = encode(&partial, encoding)?;
         match first.len() as u64 > max_bytes {
             true => Err(too_many_bytes(max_bytes)),
-            false => Ok(Self { encoding, first, rest }),
+            false => Ok(Self { encoding, first, remaining_spans }),
         }
     }
 
@@ -88,31 +88,34 @@ impl EncodedResponse {
 
     /// Returns the message stream. Later partials are encoded as the stream is polled.
     pub(crate) fn into_messages(self) -> ResponseStream<pb::ExecuteChunk> {
-        let Self { encoding, first, rest } = self;
-        let later = stream::unfold(rest, move |mut rest| async move {
-            if rest.as_slice().is_empty() {
+        let Self { encoding, first, remaining_spans } = self;
+        let later = stream::unfold(remaining_spans, move |mut remaining_spans| async move {
+            if remaining_spans.as_slice().is_empty() {
                 return None;
             }
             let next = move || {
-                let spans = PartialBody::Spans(part(&mut rest));
-                (encode(&Partial::of(spans), encoding), rest)
+                let spans = PartialBody::Spans(take_next_spans(&mut remaining_spans));
+                (encode(&Partial::new(spans), encoding), remaining_spans)
             };
             Some(blocking(next).await)
         });
-        let messages = move |part: Result<Bytes, Error>| match part {
-            Ok(part) => stream::iter(chunks_of(part, encoding).map(Ok)).left_stream(),
+        let messages = move |partial: Result<Bytes, Error>| match partial {
+            Ok(partial) => stream::iter(split_into_chunks(partial, encoding).map(Ok)).left_stream(),
             Err(error) => stream::iter([Err(error)]).right_stream(),
         };
         stream::iter([Ok(first)]).chain(later).flat_map(messages).boxed()
     }
 }
 
-fn chunks_of(mut partial: Bytes, encoding: ResponseEncoding) -> impl Iterator<Item = pb::ExecuteChunk> {
-    let most = if encoding.uncompressed { usize::MAX } else { CHUNK_BYTES };
+fn split_into_chunks(
+    mut partial: Bytes,
+    encoding: ResponseEncoding,
+) -> impl Iterator<Item = pb::ExecuteChunk> {
+    let max_chunk_bytes = if encoding.uncompressed { usize::MAX } else { MAX_CHUNK_BYTES };
     std::iter::from_fn(move || {
         (!partial.is_empty()).then(|| {
-            let piece = partial.split_to(partial.len().min(most));
-            pb::ExecuteChunk { partial: piece, ends_partial: encoding.in_parts && partial.is_empty() }
+            let chunk = partial.split_to(partial.len().min(max_chunk_bytes));
+            pb::ExecuteChunk { partial: chunk, ends_partial: encoding.in_parts && partial.is_empty() }
         })
     })
 }
@@ -139,32 +142,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_spans_go_as_several_partials() {
+    async fn splits_large_span_results_into_partials() {
         let sizes = [100, 3 << 20, 3 << 20, 100, 9 << 20, 100, 1000];
         let spans: Vec<SpanRecord> = (0..).zip(sizes).map(|(number, bytes)| span(number, bytes)).collect();
         for (in_parts, uncompressed, expected) in [(true, true, 3), (true, false, 3), (false, false, 1)] {
-            let partial = Partial { truncated: in_parts, ..Partial::of(PartialBody::Spans(spans.clone())) };
-            let answer =
+            let partial = Partial { truncated: in_parts, ..Partial::new(PartialBody::Spans(spans.clone())) };
+            let response =
                 EncodedResponse::new(partial, 1 << 30, ResponseEncoding { uncompressed, in_parts }).unwrap();
-            let messages: Vec<_> = answer.into_messages().try_collect().await.unwrap();
-            let mut parts = Vec::new();
+            let messages: Vec<_> = response.into_messages().try_collect().await.unwrap();
+            let mut partials = Vec::new();
             for messages in messages.chunk_by(|message, _| !message.ends_partial) {
                 let bytes = messages.iter().flat_map(|message| message.partial.to_vec());
-                parts.push(Partial::decode_shared(bytes.collect::<Vec<_>>().into()).unwrap());
+                partials.push(Partial::decode_shared(bytes.collect::<Vec<_>>().into()).unwrap());
             }
-            assert_eq!((parts.len(), parts[0].truncated), (expected, in_parts));
-            let spans_of = |part: Partial| match part.body {
+            assert_eq!((partials.len(), partials[0].truncated), (expected, in_parts));
+            let spans_of = |partial: Partial| match partial.body {
                 PartialBody::Spans(spans) => spans,
                 other => panic!("{other:?}"),
             };
-            assert_eq!(parts.into_iter().flat_map(spans_of).collect::<Vec<_>>(), spans);
+            assert_eq!(partials.into_iter().flat_map(spans_of).collect::<Vec<_>>(), spans);
         }
-        let refused = |in_parts, truncated, max_bytes| {
-            let partial = Partial { truncated, ..Partial::of(PartialBody::Spans(spans.clone())) };
+        let is_rejected = |in_parts, truncated, max_bytes| {
+            let partial = Partial { truncated, ..Partial::new(PartialBody::Spans(spans.clone())) };
             EncodedResponse::new(partial, max_bytes, ResponseEncoding { uncompressed: true, in_parts })
                 .is_err()
         };
-        assert!(refused(true, false, 1 << 20), "the first part is too large");
-        assert!(refused(false, true, 1 << 30), "who takes one partial does not know that spans are missing");
+        assert!(is_rejected(true, false, 1 << 20), "the first partial exceeds the size limit");
+        assert!(
+            is_rejected(false, true, 1 << 30),
+            "a caller that accepts only one partial cannot detect truncation"
+        );
     }
 }

@@ -15,28 +15,28 @@ use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::{ShardId, Tenant};
 use tricord_runtime::fair_scheduler;
-use tricord_storage::{Reader, Store};
+use tricord_storage::{Store, StoreReader};
 use tricord_wire::Error;
 
 use super::limit::{self, LimitCutoff};
-use super::metric::{Budget, PreparedFragment};
+use super::metric::{FragmentBudget, PreparedFragment};
 use super::{dispatch, trace};
-use clock::Clock;
+use clock::ThreadClock;
 use merge::PartialMerger;
 
 /// Target number of batches: enough for the threads to finish together, and few enough to keep merging cheap.
-const BATCHES: usize = 16;
+const TARGET_BATCH_COUNT: usize = 16;
 /// Remaining work that would take longer than this is shared with other threads. For less work, waking them
 /// costs more than it saves.
 const PARALLELISM_THRESHOLD: Duration = Duration::from_micros(400);
 /// Target maximum duration of a batch, so that its samples are still in the CPU cache when they are used.
-const LONG_BATCH: Duration = Duration::from_micros(1_500);
+const MAX_BATCH_DURATION: Duration = Duration::from_micros(1_500);
 /// Maximum growth factor of the batch size after fast batches. The matching series may be concentrated on a
 /// few shards.
-const GROWTH: usize = 4;
+const MAX_BATCH_GROWTH: usize = 4;
 /// Batches grow only for time ranges up to this length. Over longer ranges, even a few series justify several
 /// threads.
-const SHORT_MS: i64 = 6 * 3_600_000;
+const MAX_GROWTH_RANGE_MS: i64 = 6 * 3_600_000;
 
 /// The kind of additional workers that a task needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -49,51 +49,51 @@ pub(crate) enum WorkerKind {
 
 /// The reason why a worker leaves a task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Progress {
+pub(crate) enum WorkerOutcome {
     /// No unclaimed batch remains.
     Done,
     /// The worker yields. The remaining batches should be queued after other work.
-    StepsBack,
+    Yielded,
 }
 
 /// The shards that one worker has processed, and the time it took.
 #[derive(Clone, Copy, Debug, Default)]
 struct WorkerProgress {
     shards: usize,
-    took: Duration,
+    elapsed: Duration,
 }
 
 impl WorkerProgress {
-    fn add(&mut self, shards: usize, took: Duration) {
-        *self = Self { shards: self.shards + shards, took: self.took + took };
+    fn add(&mut self, shards: usize, elapsed: Duration) {
+        *self = Self { shards: self.shards + shards, elapsed: self.elapsed + elapsed };
     }
 
     /// Estimates how many shards can be processed in `time`.
     fn shards_in(self, time: Duration) -> usize {
-        (self.shards as u128 * time.as_nanos() / self.took.as_nanos().max(1)) as usize
+        (self.shards as u128 * time.as_nanos() / self.elapsed.as_nanos().max(1)) as usize
     }
 }
 
 /// The execution state of one fragment, shared by its workers.
-pub(crate) struct Task {
+pub(crate) struct FragmentTask {
     store: Arc<Store>,
     tenant: Tenant,
     fragment: Fragment,
     prepared: Option<PreparedFragment>,
     shards: Vec<ShardId>,
     /// The default number of shards per batch.
-    size: usize,
+    batch_size: usize,
     /// The index of the first unclaimed shard.
-    next: AtomicUsize,
-    budget: Budget,
+    next_shard: AtomicUsize,
+    budget: FragmentBudget,
     cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
-    done: Mutex<Option<PartialMerger>>,
+    merged: Mutex<Option<PartialMerger>>,
     /// The total duration of all batches, or `None` after a batch has read files.
-    computed: Mutex<Option<Duration>>,
+    compute_time: Mutex<Option<Duration>>,
 }
 
-impl Task {
+impl FragmentTask {
     /// Creates a task over some shards of a tenant.
     ///
     /// # Errors
@@ -109,62 +109,69 @@ impl Task {
             FragmentBody::Promql(promql) => Some(PreparedFragment::new(promql, fragment.limits, &cancelled)?),
             _ => None,
         };
-        let size = if can_be_cut(&fragment.body) { shards.len().div_ceil(BATCHES) } else { shards.len() };
-        let size = size.max(1);
-        let budget = Budget::new(fragment.limits);
-        let (next, done) = (AtomicUsize::new(0), Mutex::new(None));
+        let batch_size = if can_split_into_batches(&fragment.body) {
+            shards.len().div_ceil(TARGET_BATCH_COUNT)
+        } else {
+            shards.len()
+        };
+        let batch_size = batch_size.max(1);
+        let budget = FragmentBudget::new(fragment.limits);
+        let (next_shard, merged) = (AtomicUsize::new(0), Mutex::new(None));
         let cutoff = LimitCutoff::default();
-        let computed = Mutex::new(Some(Duration::ZERO));
+        let compute_time = Mutex::new(Some(Duration::ZERO));
         Ok(Self {
             store,
             tenant,
             fragment,
             prepared,
             shards,
-            size,
-            next,
+            batch_size,
+            next_shard,
             budget,
             cutoff,
             cancelled,
-            done,
-            computed,
+            merged,
+            compute_time,
         })
     }
 
     /// Evaluates all shards as one batch on this thread. Returns `None` if that needs files, runs past
     /// `deadline`, or fails.
-    pub(crate) fn at_once(self, until: Instant) -> Option<Partial> {
+    pub(crate) fn try_run_inline(self, deadline: Instant) -> Option<Partial> {
         self.store.is_replayed().then_some(())?;
-        let reader = self.reader(&self.shards).ok()?.without_waiting(until);
+        let reader = self.reader(&self.shards).ok()?.without_waiting(deadline);
         let partial = self.evaluate(&reader).ok()?;
-        self.finished(PartialMerger::new(&self.fragment, partial)).ok()
+        self.finalize(PartialMerger::new(&self.fragment, partial)).ok()
     }
 
     /// Returns the total duration of all batches, or `None` if any batch read files.
-    pub(crate) fn computed(&self) -> Option<Duration> {
-        *self.computed.lock()
+    pub(crate) fn compute_time(&self) -> Option<Duration> {
+        *self.compute_time.lock()
     }
 
     /// Returns the maximum number of threads that the task can use.
-    pub(crate) fn width(&self) -> usize {
-        self.shards.len().div_ceil(self.size)
+    pub(crate) fn max_parallelism(&self) -> usize {
+        self.shards.len().div_ceil(self.batch_size)
     }
 
     /// Claims the next batch. Returns its shards and the number of shards that remain.
-    fn next_batch(&self, before: Option<WorkerProgress>) -> Option<(&[ShardId], usize)> {
-        let size = match before {
+    fn next_batch(&self, progress: Option<WorkerProgress>) -> Option<(&[ShardId], usize)> {
+        let batch_size = match progress {
             // The first batch is small and serves to estimate the cost of the rest.
-            None if self.size < self.shards.len() => self.size.div_ceil(4),
-            Some(worked) if may_grow(&self.fragment.body) => {
-                let least = worked.shards_in(LONG_BATCH).clamp(1, self.size);
-                worked.shards_in(PARALLELISM_THRESHOLD).min(worked.shards.saturating_mul(GROWTH)).max(least)
+            None if self.batch_size < self.shards.len() => self.batch_size.div_ceil(4),
+            Some(progress) if can_grow_batches(&self.fragment.body) => {
+                let min_size = progress.shards_in(MAX_BATCH_DURATION).clamp(1, self.batch_size);
+                progress
+                    .shards_in(PARALLELISM_THRESHOLD)
+                    .min(progress.shards.saturating_mul(MAX_BATCH_GROWTH))
+                    .max(min_size)
             }
-            _ => self.size,
+            _ => self.batch_size,
         };
-        let at = self.next.fetch_add(size, Ordering::Relaxed);
-        let (batch, left) =
-            self.shards.get(at..)?.split_at_checked(size).unwrap_or((&self.shards[at..], &[]));
-        (!batch.is_empty()).then_some((batch, left.len()))
+        let start = self.next_shard.fetch_add(batch_size, Ordering::Relaxed);
+        let (batch, remaining) =
+            self.shards.get(start..)?.split_at_checked(batch_size).unwrap_or((&self.shards[start..], &[]));
+        (!batch.is_empty()).then_some((batch, remaining.len()))
     }
 
     /// Runs batches until none remain or the worker yields. Any number of threads can call this concurrently.
@@ -172,71 +179,71 @@ impl Task {
     ///
     /// # Errors
     /// Same as [`dispatch::evaluate`]. After an error, other workers claim no more batches.
-    pub(crate) fn work(&self, call_helpers: &dyn Fn(WorkerKind)) -> Result<Progress, Error> {
-        let result = self.run_batches(call_helpers);
+    pub(crate) fn work(&self, request_workers: &dyn Fn(WorkerKind)) -> Result<WorkerOutcome, Error> {
+        let result = self.run_batches(request_workers);
         if result.is_err() {
-            self.next.store(self.shards.len(), Ordering::Relaxed);
+            self.next_shard.store(self.shards.len(), Ordering::Relaxed);
         }
         result
     }
 
-    fn run_batches(&self, call_helpers: &dyn Fn(WorkerKind)) -> Result<Progress, Error> {
+    fn run_batches(&self, request_workers: &dyn Fn(WorkerKind)) -> Result<WorkerOutcome, Error> {
         let mut merger: Option<PartialMerger> = None;
-        let mut progress = Progress::Done;
-        let mut worked: Option<WorkerProgress> = None;
-        let clock = Clock::start();
+        let mut outcome = WorkerOutcome::Done;
+        let mut completed: Option<WorkerProgress> = None;
+        let clock = ThreadClock::start();
         loop {
-            if worked.is_some()
-                && self.next.load(Ordering::Relaxed) < self.shards.len()
+            if completed.is_some()
+                && self.next_shard.load(Ordering::Relaxed) < self.shards.len()
                 && fair_scheduler::should_deprioritize()
             {
-                progress = Progress::StepsBack;
+                outcome = WorkerOutcome::Yielded;
                 break;
             }
             fair_scheduler::yield_if_throttled();
-            let Some((shards, left)) = self.next_batch(worked) else { break };
-            let began = Instant::now();
+            let Some((shards, remaining)) = self.next_batch(completed) else { break };
+            let batch_start = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
             let reader = self.reader(shards)?;
             let partial = self.evaluate(&reader)?;
             // `bytes_read` omits some scans, but includes every sample block.
-            let has_read = self.prepared.is_none() || reader.bytes_read() > 0;
-            let has_needed_files = reader.has_needed_files();
+            let has_read_blocks = self.prepared.is_none() || reader.bytes_read() > 0;
+            let used_files = reader.has_needed_files();
             drop(reader);
             merger = Some(match merger {
-                Some(merger) => merger.with(partial)?,
+                Some(merger) => merger.merge_partial(partial)?,
                 None => PartialMerger::new(&self.fragment, partial),
             });
-            if let Some(body) = merger.as_mut().and_then(PartialMerger::list) {
-                self.cutoff.fold(&self.fragment, body)?;
-                self.keep_first(body);
+            if let Some(body) = merger.as_mut().and_then(PartialMerger::list_body_mut) {
+                self.cutoff.trim_list(&self.fragment, body)?;
+                self.apply_result_limit(body);
             }
-            let took = began.elapsed();
-            worked.get_or_insert_default().add(shards.len(), took);
-            self.note_batch(took, has_needed_files);
-            if took * left as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
-                let (passed, computed) = clock.read();
+            let elapsed = batch_start.elapsed();
+            completed.get_or_insert_default().add(shards.len(), elapsed);
+            self.record_batch(elapsed, used_files);
+            if elapsed * remaining as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
+                let (wall_time, cpu_time) = clock.elapsed();
                 // A worker that read no files was waiting for a CPU, so more threads would only add
                 // contention.
-                call_helpers(if has_read && computed < passed / 2 {
+                request_workers(if has_read_blocks && cpu_time < wall_time / 2 {
                     WorkerKind::Io
                 } else {
                     WorkerKind::Compute
                 });
             }
         }
-        let Some(mut mine) = merger else { return Ok(progress) };
+        let Some(mut combined) = merger else { return Ok(outcome) };
         loop {
-            let others = self.done.lock().take();
-            match others {
-                Some(others) => mine = others.and(mine)?,
+            let stored = self.merged.lock().take();
+            match stored {
+                Some(stored) => combined = stored.merge(combined)?,
                 None => {
-                    let mut done = self.done.lock();
-                    if done.is_none() {
-                        *done = Some(mine);
-                        return Ok(progress);
+                    let mut merged = self.merged.lock();
+                    if merged.is_none() {
+                        *merged = Some(combined);
+                        return Ok(outcome);
                     }
                 }
             }
@@ -244,37 +251,39 @@ impl Task {
     }
 
     /// Applies the fragment's limit to result series or log lines.
-    fn keep_first(&self, body: &mut PartialBody) {
+    fn apply_result_limit(&self, body: &mut PartialBody) {
         match (&self.fragment.body, body) {
             (FragmentBody::Promql(promql), PartialBody::Columns(columns)) => {
-                self.cutoff.fold_columns(promql.first, columns);
+                self.cutoff.trim_columns(promql.series_limit, columns);
             }
-            (FragmentBody::Raw(query), PartialBody::Raw(series)) => self.cutoff.fold_raw(query.limit, series),
+            (FragmentBody::Raw(query), PartialBody::Raw(series)) => {
+                self.cutoff.trim_raw_series(query.limit, series)
+            }
             (FragmentBody::LogLines(query), PartialBody::LogLines(lines)) => {
-                self.cutoff.fold_lines(query, lines);
+                self.cutoff.trim_lines(query, lines);
             }
             _ => {}
         }
     }
 
-    fn note_batch(&self, took: Duration, has_needed_files: bool) {
-        let mut computed = self.computed.lock();
-        *computed = computed.filter(|_| !has_needed_files).map(|before| before + took);
+    fn record_batch(&self, elapsed: Duration, used_files: bool) {
+        let mut compute_time = self.compute_time.lock();
+        *compute_time = compute_time.filter(|_| !used_files).map(|total| total + elapsed);
     }
 
-    fn reader(&self, shards: &[ShardId]) -> Result<Reader, Error> {
+    fn reader(&self, shards: &[ShardId]) -> Result<StoreReader, Error> {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
         let reader =
             reader.with_pauses(fair_scheduler::yield_if_throttled).with_cancel(Arc::clone(&self.cancelled));
-        Ok(reader.without_logs(&self.fragment.past_logs)?)
+        Ok(reader.with_log_retention(&self.fragment.expired_logs)?)
     }
 
     /// Evaluates one batch and charges its partial to the budget.
-    fn evaluate(&self, reader: &Reader) -> Result<Partial, Error> {
+    fn evaluate(&self, reader: &StoreReader) -> Result<Partial, Error> {
         let (prepared, cutoff) = (self.prepared.as_ref(), &self.cutoff);
         let partial =
             dispatch::evaluate(reader, &self.fragment, prepared, &self.budget, cutoff, &self.cancelled)?;
-        self.budget.keep(&partial)?;
+        self.budget.charge_result(&partial)?;
         Ok(partial)
     }
 
@@ -283,21 +292,22 @@ impl Task {
     /// # Errors
     /// `Limit` if the merged result exceeds a limit.
     pub(crate) fn finish(&self) -> Result<Partial, Error> {
-        let merger = self.done.lock().take();
-        let lost = || Error::new(tricord_wire::ErrorKind::Internal, "a fragment ended without an answer");
-        self.finished(merger.ok_or_else(lost)?)
+        let merger = self.merged.lock().take();
+        let missing_result =
+            || Error::new(tricord_wire::ErrorKind::Internal, "query fragment finished without a result");
+        self.finalize(merger.ok_or_else(missing_result)?)
     }
 
-    fn finished(&self, merger: PartialMerger) -> Result<Partial, Error> {
+    fn finalize(&self, merger: PartialMerger) -> Result<Partial, Error> {
         let mut partial = merger.finish();
-        limit::cut(&self.fragment, &mut partial)?;
-        trace::bound(&self.fragment, &mut partial)?;
-        self.keep_first(&mut partial.body);
+        limit::apply_limit(&self.fragment, &mut partial)?;
+        trace::enforce_limits(&self.fragment, &mut partial)?;
+        self.apply_result_limit(&mut partial.body);
         Ok(partial)
     }
 }
 
-fn can_be_cut(body: &FragmentBody) -> bool {
+fn can_split_into_batches(body: &FragmentBody) -> bool {
     matches!(
         body,
         FragmentBody::Promql(_)
@@ -318,10 +328,12 @@ fn can_be_cut(body: &FragmentBody) -> bool {
 
 /// Returns whether batches can grow after fast batches, which is safe if work concentrated on a few shards is
 /// still short.
-fn may_grow(body: &FragmentBody) -> bool {
+fn can_grow_batches(body: &FragmentBody) -> bool {
     match body {
-        FragmentBody::Promql(promql) => promql.grid.end_ms.saturating_sub(promql.grid.start_ms) <= SHORT_MS,
-        FragmentBody::Raw(query) => query.end_ms.saturating_sub(query.start_ms) <= SHORT_MS,
+        FragmentBody::Promql(promql) => {
+            promql.grid.end_ms.saturating_sub(promql.grid.start_ms) <= MAX_GROWTH_RANGE_MS
+        }
+        FragmentBody::Raw(query) => query.end_ms.saturating_sub(query.start_ms) <= MAX_GROWTH_RANGE_MS,
         FragmentBody::LabelNames(_) | FragmentBody::LabelValues { .. } | FragmentBody::Series(_) => true,
         _ => false,
     }

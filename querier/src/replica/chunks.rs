@@ -11,21 +11,21 @@ use tokio::time::timeout;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::Replicas;
+use super::ReplicaManager;
 use tricord_storage::{self as storage, SnapshotChunks};
 
 /// Number of chunks buffered between the network and the store.
-pub(super) const CHUNKS_AHEAD: usize = 4;
+pub(super) const READ_AHEAD_CHUNKS: usize = 4;
 /// Timeout for receiving the next chunk.
-const CHUNK_LIMIT: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the receiver to accept a chunk. Until it expires, the snapshot prevents its data from being
 /// deleted.
-const STALL_LIMIT: Duration = Duration::from_secs(600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-impl Replicas {
+impl ReplicaManager {
     /// Blocks until the rate limit permits sending `bytes`.
-    fn pace(&self, bytes: usize) {
-        let wait = self.throttle.take(Instant::now(), bytes);
+    fn throttle_chunk(&self, bytes: usize) {
+        let wait = self.throttle.reserve(Instant::now(), bytes);
         if !wait.is_zero() {
             std::thread::sleep(wait);
         }
@@ -42,10 +42,13 @@ impl Replicas {
         sender: &mpsc::Sender<Result<pb::SnapshotChunk, Error>>,
     ) -> Result<(), Error> {
         let runtime = Handle::current();
-        let send = |chunk| match runtime.block_on(timeout(STALL_LIMIT, sender.send(chunk))) {
+        let send = |chunk| match runtime.block_on(timeout(STALL_TIMEOUT, sender.send(chunk))) {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Error::new(ErrorKind::Cancelled, "the receiver of a snapshot went away")),
-            Err(_) => Err(Error::new(ErrorKind::Timeout, "the receiver of a snapshot went silent")),
+            Ok(Err(_)) => Err(Error::new(ErrorKind::Cancelled, "snapshot receiver disconnected")),
+            Err(_) => Err(Error::new(
+                ErrorKind::Timeout,
+                "timeout waiting for the snapshot receiver to accept a chunk",
+            )),
         };
         let mut header = Some(header);
         for chunk in chunks {
@@ -57,7 +60,7 @@ impl Replicas {
                     return Err(error);
                 }
             };
-            self.pace(data.len());
+            self.throttle_chunk(data.len());
             sent_bytes.inc_by(data.len() as u64);
             let crc = crc32c::crc32c(&data);
             send(Ok(pb::SnapshotChunk { header: header.take(), data: data.into(), crc, last: false }))?;
@@ -67,7 +70,7 @@ impl Replicas {
 }
 
 /// A message to the installing thread. Only an explicit `End` completes a snapshot.
-enum Piece {
+enum SnapshotEvent {
     Data(Vec<u8>),
     End,
     Failed(String),
@@ -75,64 +78,67 @@ enum Piece {
 
 /// Runs `install` on a blocking thread and feeds it an incoming snapshot, starting with `first`. The caller
 /// must hold a permit from `ReplicaManager::install_permits`.
-pub(super) async fn take_chunks(
+pub(super) async fn receive_chunks(
     first: pb::SnapshotChunk,
     chunks: ResponseStream<pb::SnapshotChunk>,
     install: impl FnOnce(&mut dyn Iterator<Item = Result<Vec<u8>, storage::Error>>) -> Result<(), Error>
     + Send
     + 'static,
 ) -> Result<(), Error> {
-    let (sender, mut receiver) = mpsc::channel(CHUNKS_AHEAD);
+    let (sender, mut receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
     // The duration depends on the network, so do not occupy a thread of the pool for short tasks.
     let installing = tokio::task::spawn_blocking(move || {
         install(&mut std::iter::from_fn(|| match receiver.blocking_recv() {
-            Some(Piece::Data(data)) => Some(Ok(data)),
-            Some(Piece::End) => None,
-            Some(Piece::Failed(why)) => Some(Err(storage::Error::Corrupt(why))),
+            Some(SnapshotEvent::Data(data)) => Some(Ok(data)),
+            Some(SnapshotEvent::End) => None,
+            Some(SnapshotEvent::Failed(reason)) => Some(Err(storage::Error::Corrupt(reason))),
             None => Some(Err(storage::Error::Corrupt("the snapshot was interrupted".to_owned()))),
         }))
     });
-    let (installed, ()) = tokio::join!(installing, feed(first, chunks, sender));
+    let (installed, ()) = tokio::join!(installing, forward_chunks(first, chunks, sender));
     installed.map_err(Error::internal)?
 }
 
-pub(super) fn invalid(text: &str) -> Error {
-    Error::new(ErrorKind::Invalid, text)
+pub(super) fn invalid(message: &str) -> Error {
+    Error::new(ErrorKind::Invalid, message)
 }
 
 /// Receives the next chunk and verifies its checksum.
 pub(super) async fn next_chunk(
     chunks: &mut ResponseStream<pb::SnapshotChunk>,
 ) -> Result<pb::SnapshotChunk, Error> {
-    let late = |_| Error::new(ErrorKind::Timeout, "the sender of a snapshot went silent");
-    let chunk = timeout(CHUNK_LIMIT, chunks.next()).await.map_err(late)?;
-    let chunk = chunk.ok_or_else(|| invalid("a snapshot ended before its last chunk"))??;
+    let timed_out = |_| Error::new(ErrorKind::Timeout, "timeout waiting for the next snapshot chunk");
+    let chunk = timeout(CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?;
+    let chunk = chunk.ok_or_else(|| invalid("snapshot ended before its last chunk"))??;
     if crc32c::crc32c(&chunk.data) != chunk.crc {
-        return Err(Error::new(ErrorKind::Corrupt, "a chunk of a snapshot was damaged on its way"));
+        return Err(Error::new(
+            ErrorKind::Corrupt,
+            "snapshot chunk was corrupted in transit: checksum mismatch",
+        ));
     }
     Ok(chunk)
 }
 
 /// Forwards chunks to the installing thread. A stream error is forwarded too, so that the store discards the
 /// incomplete snapshot. Stops if the thread has already exited.
-async fn feed(
+async fn forward_chunks(
     first: pb::SnapshotChunk,
     mut chunks: ResponseStream<pb::SnapshotChunk>,
-    sender: mpsc::Sender<Piece>,
+    sender: mpsc::Sender<SnapshotEvent>,
 ) {
     let mut chunk = first;
     loop {
-        if !chunk.data.is_empty() && sender.send(Piece::Data(chunk.data.to_vec())).await.is_err() {
+        if !chunk.data.is_empty() && sender.send(SnapshotEvent::Data(chunk.data.to_vec())).await.is_err() {
             return;
         }
         if chunk.last {
-            let _ = sender.send(Piece::End).await;
+            let _ = sender.send(SnapshotEvent::End).await;
             return;
         }
         chunk = match next_chunk(&mut chunks).await {
             Ok(next) => next,
             Err(error) => {
-                let _ = sender.send(Piece::Failed(error.message)).await;
+                let _ = sender.send(SnapshotEvent::Failed(error.message)).await;
                 return;
             }
         };

@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tricord_model::{Epoch, ShardId};
-use tricord_replication::{Boot, Position, Shard, View};
-use tricord_routing::{ShardConfig, ShardMap, VERSIONS_EACH, generation};
+use tricord_replication::{BootState, LogPosition, ReplicaConfig, ShardStateMachine};
+use tricord_routing::{ShardConfig, ShardMap, VERSIONS_PER_GROUP, group_generation};
 use tricord_runtime::blocking;
 
-use super::Replicas;
-use super::handle::{LogEpochs, ReplicaHandle};
+use super::ReplicaManager;
+use super::handle::{ReplicaHandle, WalEpochLookup};
 use tricord_storage as storage;
 
 /// Maximum number of shard configurations applied concurrently. Each may wait for an fsync.
-const CONCURRENCY: usize = 32;
+const MAX_CONCURRENT_UPDATES: usize = 32;
 /// Maximum time that a shard map update waits for the response to an in-flight proposal.
-const ANSWER_FIRST: Duration = Duration::from_millis(100);
+const PROPOSAL_WAIT: Duration = Duration::from_millis(100);
 /// Interval between checks for shards that have moved to other nodes.
-const SWEEP_EVERY: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(crate) fn view_of(config: &ShardConfig) -> View {
-    View {
+pub(crate) fn to_replica_config(config: &ShardConfig) -> ReplicaConfig {
+    ReplicaConfig {
         epoch: config.epoch,
         primary: config.primary,
         in_sync: config.in_sync.clone(),
@@ -30,82 +30,83 @@ pub(crate) fn view_of(config: &ShardConfig) -> View {
     }
 }
 
-impl Replicas {
+impl ReplicaManager {
     /// Creates the replica for a shard that is in the store. An earlier process may have served it in its
     /// stored epoch.
-    pub(super) fn host(self: &Arc<Self>, shard: ShardId) -> Arc<ReplicaHandle> {
-        self.host_after(shard, self.store.stored_epoch(shard))
+    pub(super) fn host_shard(self: &Arc<Self>, shard: ShardId) -> Arc<ReplicaHandle> {
+        self.host_shard_with_epoch(shard, self.store.stored_epoch(shard))
     }
 
     /// Like [`ReplicaManager::host_shard`], for a shard that has not responded in any epoch after
     /// `boot_epoch`.
-    fn host_after(self: &Arc<Self>, shard: ShardId, answered: Epoch) -> Arc<ReplicaHandle> {
+    fn host_shard_with_epoch(self: &Arc<Self>, shard: ShardId, boot_epoch: Epoch) -> Arc<ReplicaHandle> {
         let mut shards = self.shards.write();
         if let Some(handle) = shards.get(&shard) {
             return handle.clone();
         }
-        let handle = Arc::new(ReplicaHandle::new(self.new_machine(shard, answered)));
+        let handle = Arc::new(ReplicaHandle::new(self.new_machine(shard, boot_epoch)));
         Arc::make_mut(&mut shards).insert(shard, handle.clone());
         handle
     }
 
     /// Creates a state machine from the stored state of a shard.
-    pub(super) fn new_machine(&self, shard: ShardId, answered: Epoch) -> Shard {
+    pub(super) fn new_machine(&self, shard: ShardId, boot_epoch: Epoch) -> ShardStateMachine {
         let end = self.store.position(shard);
-        let boot = Boot {
+        let boot = BootState {
             node: self.node,
             shard,
-            end: Position { seq: end.seq, epoch: end.epoch },
+            end: LogPosition { seq: end.seq, epoch: end.epoch },
             committed: self.store.committed(shard),
-            stored_epoch: answered,
+            stored_epoch: boot_epoch,
             now_ms: self.now_ms(),
-            older: Box::new(LogEpochs(self.store.clone(), shard)),
+            epoch_lookup: Box::new(WalEpochLookup(self.store.clone(), shard)),
         };
-        let mut machine = Shard::new(boot, self.timing);
-        machine.epoch_stored(self.store.stored_epoch(shard));
+        let mut machine = ShardStateMachine::new(boot, self.timing);
+        machine.on_epoch_stored(self.store.stored_epoch(shard));
         machine
     }
 
     /// Applies every new shard map until shutdown.
     pub(super) async fn follow_map(self: Arc<Self>) {
-        let mut maps = self.cluster.changed();
-        let mut sweep = tokio::time::interval(SWEEP_EVERY);
+        let mut maps = self.cluster.subscribe();
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             let map = maps.borrow_and_update().clone();
-            self.adopt(&map).await;
+            self.apply_map(&map).await;
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 changed = maps.changed() => if changed.is_err() { return },
                 _ = sweep.tick() => {
                     let newest = self.cluster.map();
-                    self.sweep(&newest).await;
+                    self.drop_moved_shards(&newest).await;
                 }
             }
         }
     }
 
-    async fn adopt(self: &Arc<Self>, map: &ShardMap) {
+    async fn apply_map(self: &Arc<Self>, map: &ShardMap) {
         if map.cluster_id != self.cluster_id {
             return;
         }
-        self.follow_format_level(map.format_level);
-        if generation(map.version) > 0 {
+        self.apply_format_level(map.format_level);
+        if group_generation(map.version) > 0 {
             // If the replaced metadata group returns, its maps must not create shards.
-            let (replicas, first) = (self.clone(), generation(map.version) * VERSIONS_EACH);
-            if let Err(error) = blocking(move || replicas.floor.raise(first)).await {
-                tracing::error!(%error, "cannot note that the metadata group was formed anew");
+            let (replicas, first_version) =
+                (self.clone(), group_generation(map.version) * VERSIONS_PER_GROUP);
+            if let Err(error) = blocking(move || replicas.min_map_version.raise(first_version)).await {
+                tracing::error!(%error, "cannot record that the metadata group was recreated");
                 return;
             }
         }
         let min_insync = map.min_insync as usize;
         let mut work = futures::stream::FuturesUnordered::new();
-        for config in map.shards.iter().filter(|config| self.concerns(map, config)) {
+        for config in map.shards.iter().filter(|config| self.should_apply(map, config)) {
             let (replicas, config) = (self.clone(), config.clone());
             work.push(async move {
-                replicas.let_proposal_end(config.shard).await;
-                replicas.adopt_shard(&config, min_insync).await;
+                replicas.wait_for_proposal(config.shard).await;
+                replicas.apply_shard_config(&config, min_insync).await;
             });
-            if work.len() >= CONCURRENCY {
+            if work.len() >= MAX_CONCURRENT_UPDATES {
                 work.next().await;
             }
         }
@@ -117,55 +118,59 @@ impl Replicas {
     /// The metadata service may accept a proposal and immediately change the configuration again. The first
     /// change arrives in the response and the second in the map. Applying them in that order skips no epoch,
     /// so a former primary can confirm to its successor that there was no other primary in between.
-    async fn let_proposal_end(&self, shard: ShardId) {
+    async fn wait_for_proposal(&self, shard: ShardId) {
         if let Some(handle) = self.shard(shard) {
-            let _ = tokio::time::timeout(ANSWER_FIRST, handle.proposal.lock()).await;
+            let _ = tokio::time::timeout(PROPOSAL_WAIT, handle.proposal_lock.lock()).await;
         }
     }
 
-    fn concerns(&self, map: &ShardMap, config: &ShardConfig) -> bool {
+    fn should_apply(&self, map: &ShardMap, config: &ShardConfig) -> bool {
         if self.shard(config.shard).is_some() {
             return true;
         }
-        let is_old = config.holds(self.node) && !self.floor.allows(map.version);
-        if is_old {
+        let is_stale = config.has_replica(self.node) && !self.min_map_version.allows(map.version);
+        if is_stale {
             let (shard, version) = (config.shard.0, map.version);
             tracing::warn!(
                 shard,
                 version,
-                "a shard is not made: this map is older than one that was followed before"
+                "not creating shard because the shard map is older than one that this node has already \
+                 followed"
             );
         }
-        config.holds(self.node) && !is_old
+        config.has_replica(self.node) && !is_stale
     }
 
     /// Applies one shard's configuration, and creates the shard if necessary.
-    pub(super) async fn adopt_shard(self: &Arc<Self>, config: &ShardConfig, min_insync: usize) {
+    pub(super) async fn apply_shard_config(self: &Arc<Self>, config: &ShardConfig, min_insync: usize) {
         let handle = match self.shard(config.shard) {
             Some(handle) => handle,
-            None => match self.create(config.shard, config.epoch).await {
+            None => match self.create_shard(config.shard, config.epoch).await {
                 Ok(handle) => handle,
                 Err(error) => {
-                    tracing::error!(shard = config.shard.0, %error, "cannot make a shard");
+                    tracing::error!(shard = config.shard.0, %error, "cannot create shard");
                     return;
                 }
             },
         };
         // The restore applies the newest configuration when it finishes.
-        if handle.is_aside() {
+        if handle.is_suspended() {
             return;
         }
-        let known = handle.peek(|machine| machine.view().epoch);
-        if known >= config.epoch && known > Epoch(0) {
-            self.with(&handle, |state, now_ms| state.configure(now_ms, view_of(config), min_insync));
+        let current_epoch = handle.inspect_machine(|machine| machine.view().epoch);
+        if current_epoch >= config.epoch && current_epoch > Epoch(0) {
+            self.with_state(&handle, |state, now_ms| {
+                state.configure(now_ms, to_replica_config(config), min_insync)
+            });
             return;
         }
-        let _turn = handle.turn.lock().await;
+        let _message_guard = handle.message_lock.lock().await;
         tracing::debug!(
-            shard = config.shard.0, epoch = config.epoch.0, known = known.0, primary = ?config.primary,
-            in_sync = ?config.in_sync, joining = ?config.joining, "a shard has another configuration"
+            shard = config.shard.0, epoch = config.epoch.0, known = current_epoch.0, primary = ?config.primary,
+            in_sync = ?config.in_sync, joining = ?config.joining, "shard configuration changed"
         );
-        if let Err(error) = self.store_epoch(&handle, config.epoch, Some((view_of(config), min_insync))).await
+        if let Err(error) =
+            self.store_epoch(&handle, config.epoch, Some((to_replica_config(config), min_insync))).await
         {
             tracing::error!(shard = config.shard.0, %error, "cannot store an epoch");
         }
@@ -173,17 +178,17 @@ impl Replicas {
 
     /// Creates a shard and stores its epoch. Without the epoch, the empty replica could respond in an older
     /// epoch and be mistaken for a replica that this node held earlier.
-    async fn create(
+    async fn create_shard(
         self: &Arc<Self>,
         shard: ShardId,
         epoch: Epoch,
     ) -> Result<Arc<ReplicaHandle>, storage::Error> {
         let replicas = self.clone();
         blocking(move || {
-            let answered = replicas.store.stored_epoch(shard);
+            let boot_epoch = replicas.store.stored_epoch(shard);
             replicas.store.create_shard(shard)?;
             replicas.store.store_epoch(shard, epoch)?;
-            Ok(replicas.host_after(shard, answered))
+            Ok(replicas.host_shard_with_epoch(shard, boot_epoch))
         })
         .await
     }
@@ -194,16 +199,16 @@ impl Replicas {
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
-        view: Option<(View, usize)>,
+        view: Option<(ReplicaConfig, usize)>,
     ) -> Result<(), storage::Error> {
         let (replicas, handle) = (self.clone(), handle.clone());
         blocking(move || {
-            let _order = handle.order.lock();
-            if handle.peek(Shard::stored_epoch) < epoch {
+            let _append_guard = handle.append_lock.lock();
+            if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
                 replicas.store.store_epoch(handle.id, epoch)?;
             }
-            replicas.with(&handle, |state, now_ms| {
-                state.machine.epoch_stored(epoch);
+            replicas.with_state(&handle, |state, now_ms| {
+                state.machine.on_epoch_stored(epoch);
                 if let Some((view, min_insync)) = view {
                     state.configure(now_ms, view, min_insync);
                 }
@@ -214,22 +219,22 @@ impl Replicas {
     }
 
     /// Drops the shards that are no longer assigned to this node and are fully replicated on other nodes.
-    async fn sweep(self: &Arc<Self>, map: &ShardMap) {
+    async fn drop_moved_shards(self: &Arc<Self>, map: &ShardMap) {
         let mut dropped_shards = 0_usize;
-        for handle in self.all() {
+        for handle in self.handles() {
             let Some(config) = map.shard(handle.id) else { continue };
-            let complete = config.in_sync.len() >= (map.replicas.max(map.min_insync)) as usize;
-            if config.holds(self.node) || !complete {
+            let is_fully_replicated = config.in_sync.len() >= (map.replicas.max(map.min_insync)) as usize;
+            if config.has_replica(self.node) || !is_fully_replicated {
                 continue;
             }
             // No entries are stored while `message_lock` is held, so the state machine's view is complete.
-            let _turn = handle.turn.lock().await;
-            if !handle.peek(|machine| machine.may_leave(config.epoch)) {
+            let _message_guard = handle.message_lock.lock().await;
+            if !handle.inspect_machine(|machine| machine.may_be_dropped(config.epoch)) {
                 continue;
             }
             let (replicas, id, version) = (self.clone(), handle.id, map.version);
             let dropped = blocking(move || {
-                replicas.forget_after(version)?;
+                replicas.raise_min_map_version(version)?;
                 Arc::make_mut(&mut replicas.shards.write()).remove(&id);
                 replicas.store.drop_shard(id)
             });

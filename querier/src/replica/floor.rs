@@ -13,26 +13,26 @@ use parking_lot::Mutex;
 
 use tricord_storage::Error;
 
-const FILE: &str = "map-floor";
+const FILE_NAME: &str = "map-floor";
 
 /// The minimum map version, persisted in a file.
-pub(super) struct Floor {
+pub(super) struct MinMapVersion {
     dir: PathBuf,
     version: Mutex<u64>,
 }
 
-impl Floor {
+impl MinMapVersion {
     /// Loads the version from the node's directory. An unreadable file is treated as missing, because the
     /// version only protects against a lagging metadata member shortly after startup.
     pub(super) fn open(dir: &Path) -> Self {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let version = match fs::read_to_string(&path) {
             Ok(text) => text.trim().parse().map_err(|error: std::num::ParseIntError| error.to_string()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
             Err(error) => Err(error.to_string()),
         };
         let version = version.unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), error, "the oldest shard map to make shards by is not known");
+            tracing::warn!(path = %path.display(), error, "cannot read the minimum shard map version; accepting any version");
             0
         });
         Self { dir: dir.to_owned(), version: Mutex::new(version) }
@@ -50,12 +50,12 @@ impl Floor {
 
     /// Durably raises the minimum to `version`. Blocks on disk I/O if the minimum changes.
     pub(super) fn raise(&self, version: u64) -> Result<(), Error> {
-        let mut known = self.version.lock();
-        if version > *known {
-            let path = self.dir.join(FILE);
+        let mut current = self.version.lock();
+        if version > *current {
+            let path = self.dir.join(FILE_NAME);
             tricord_files::replace(&path, version.to_string().as_bytes())
                 .map_err(|error| Error::io("write", &path, &error))?;
-            *known = version;
+            *current = version;
         }
         Ok(())
     }
@@ -66,17 +66,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_outlives_the_process_and_never_falls() {
+    fn version_is_durable_and_never_decreases() {
         let dir = tempfile::tempdir().unwrap();
-        let floor = Floor::open(dir.path());
-        assert!(floor.allows(0));
-        floor.raise(7).unwrap();
-        floor.raise(5).unwrap();
-        assert!(!floor.allows(6) && floor.allows(7));
-        drop(floor);
-        let floor = Floor::open(dir.path());
-        assert!(!floor.allows(6) && floor.allows(7));
-        fs::write(dir.path().join(FILE), "x").unwrap();
-        assert!(Floor::open(dir.path()).allows(0));
+        let min_version = MinMapVersion::open(dir.path());
+        assert!(min_version.allows(0));
+        min_version.raise(7).unwrap();
+        min_version.raise(5).unwrap();
+        assert!(!min_version.allows(6) && min_version.allows(7));
+        drop(min_version);
+        let min_version = MinMapVersion::open(dir.path());
+        assert!(!min_version.allows(6) && min_version.allows(7));
+        fs::write(dir.path().join(FILE_NAME), "x").unwrap();
+        assert!(MinMapVersion::open(dir.path()).allows(0));
     }
 }

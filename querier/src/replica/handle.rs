@@ -7,19 +7,19 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tricord_model::{Epoch, Seq, ShardId};
-use tricord_replication::{Action, OlderEpochs, Shard, View};
+use tricord_replication::{EpochLookup, ReplicaAction, ReplicaConfig, ShardStateMachine};
 
-use tricord_storage::{Entry, Store};
+use tricord_storage::{Store, WalEntry};
 
-use super::readable::Readable;
+use super::readable::ReadLease;
 
 /// Size limit for the entries that a shard buffers for sending. Older entries are read from the WAL. Entries
 /// that are not durable yet are never evicted; the memory budget for in-flight writes limits their size.
-const TAIL_BYTES: usize = 4 << 20;
+const MAX_TAIL_BYTES: usize = 4 << 20;
 
 /// The position up to which writes are acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AckPosition {
     /// Incremented when this node stops being the primary. A waiting writer must ignore sequence numbers from
     /// a later tenure.
     pub(crate) tenure: u64,
@@ -30,105 +30,107 @@ pub(crate) struct Acknowledged {
 pub(crate) struct ReplicaHandle {
     pub(crate) id: ShardId,
     /// Held from sending a proposal to the metadata service until the response is applied.
-    pub(crate) proposal: tokio::sync::Mutex<()>,
+    pub(crate) proposal_lock: tokio::sync::Mutex<()>,
     /// Serializes the messages that change the WAL or the configuration.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) message_lock: tokio::sync::Mutex<()>,
     /// Held by a writer from validation to append, and while the epoch changes or the WAL is truncated. This
     /// ensures that an entry is appended under the role that validated it.
-    pub(crate) order: Mutex<()>,
-    state: Mutex<State>,
-    pub(super) readable: Readable,
-    pub(crate) acknowledged: watch::Sender<Acknowledged>,
+    pub(crate) append_lock: Mutex<()>,
+    state: Mutex<ReplicaState>,
+    pub(super) read_lease: ReadLease,
+    pub(crate) acknowledged: watch::Sender<AckPosition>,
     /// Notified whenever entries become durable.
-    pub(crate) progressed: Notify,
+    pub(crate) durable_notify: Notify,
     /// Bytes received of the snapshot that is being installed. Used only for status reporting.
-    pub(crate) arrived_bytes: AtomicU64,
+    pub(crate) snapshot_received_bytes: AtomicU64,
 }
 
 /// The mutable state of a replica.
-pub(crate) struct State {
-    pub(crate) machine: Shard,
-    pub(crate) tail: Tail,
+pub(crate) struct ReplicaState {
+    pub(crate) machine: ShardStateMachine,
+    pub(crate) tail: TailBuffer,
     /// Whether a restore is replacing the replica's data. A suspended replica accepts no role.
-    pub(crate) aside: bool,
+    pub(crate) is_suspended: bool,
 }
 
-impl State {
+impl ReplicaState {
     /// Passes a configuration to the state machine, unless the replica is suspended.
-    pub(crate) fn configure(&mut self, now_ms: u64, view: View, min_insync: usize) {
-        if !self.aside {
+    pub(crate) fn configure(&mut self, now_ms: u64, view: ReplicaConfig, min_insync: usize) {
+        if !self.is_suspended {
             self.machine.configure(now_ms, view, min_insync);
         }
     }
 }
 
 impl ReplicaHandle {
-    pub(crate) fn new(machine: Shard) -> Self {
+    pub(crate) fn new(machine: ShardStateMachine) -> Self {
         Self {
             id: machine.id(),
-            proposal: tokio::sync::Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
-            order: Mutex::default(),
-            state: Mutex::new(State { machine, tail: Tail::default(), aside: false }),
-            readable: Readable::default(),
+            proposal_lock: tokio::sync::Mutex::default(),
+            message_lock: tokio::sync::Mutex::default(),
+            append_lock: Mutex::default(),
+            state: Mutex::new(ReplicaState { machine, tail: TailBuffer::default(), is_suspended: false }),
+            read_lease: ReadLease::default(),
             acknowledged: watch::Sender::default(),
-            progressed: Notify::new(),
-            arrived_bytes: AtomicU64::new(0),
+            durable_notify: Notify::new(),
+            snapshot_received_bytes: AtomicU64::new(0),
         }
     }
 
     /// Runs `work` on the replica's state. Local actions run before the lock is released, so that an
     /// acknowledgement is never attributed to a later tenure. Returns the result of `work` and the remaining
     /// actions.
-    pub(crate) fn with<R>(
+    pub(crate) fn with_state<R>(
         &self,
         store: &Store,
         now_ms: u64,
-        work: impl FnOnce(&mut State) -> R,
-    ) -> (R, Vec<Action>) {
+        work: impl FnOnce(&mut ReplicaState) -> R,
+    ) -> (R, Vec<ReplicaAction>) {
         let mut state = self.state.lock();
-        self.readable.withdraw();
+        self.read_lease.revoke();
         let result = work(&mut state);
-        let mut outside = Vec::new();
-        for action in state.machine.actions() {
+        let mut remaining = Vec::new();
+        for action in state.machine.take_actions() {
             match action {
-                Action::Commit(seq) => store.commit(self.id, seq),
-                Action::Acknowledge(seq) => self.acknowledged.send_modify(|now| now.seq = now.seq.max(seq)),
-                Action::SteppedDown => {
+                ReplicaAction::Commit(seq) => store.commit(self.id, seq),
+                ReplicaAction::Acknowledge(seq) => {
+                    self.acknowledged.send_modify(|position| position.seq = position.seq.max(seq))
+                }
+                ReplicaAction::SteppedDown => {
                     state.tail.clear();
-                    self.acknowledged.send_modify(|now| {
-                        *now = Acknowledged { tenure: now.tenure + 1, seq: Seq(0) };
+                    self.acknowledged.send_modify(|position| {
+                        *position = AckPosition { tenure: position.tenure + 1, seq: Seq(0) };
                     });
                 }
-                other => outside.push(other),
+                other => remaining.push(other),
             }
         }
         let (unsent, durable) = (state.machine.unsent_after(), state.machine.durable_seq());
         state.tail.trim(unsent, durable);
-        self.readable.renew(&state.machine, now_ms);
-        (result, outside)
+        self.read_lease.renew(&state.machine, now_ms);
+        (result, remaining)
     }
 
     /// Returns whether a restore is replacing the replica's data.
-    pub(crate) fn is_aside(&self) -> bool {
-        self.state.lock().aside
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.state.lock().is_suspended
     }
 
     /// Calls `inspect` with read-only access to the state machine.
-    pub(crate) fn peek<R>(&self, look: impl FnOnce(&Shard) -> R) -> R {
-        look(&self.state.lock().machine)
+    pub(crate) fn inspect_machine<R>(&self, inspect: impl FnOnce(&ShardStateMachine) -> R) -> R {
+        inspect(&self.state.lock().machine)
     }
 }
 
 /// The newest entries of a primary, buffered for sending to followers.
 #[derive(Default)]
-pub(crate) struct Tail {
-    entries: VecDeque<Entry>,
+pub(crate) struct TailBuffer {
+    entries: VecDeque<WalEntry>,
     bytes: usize,
 }
 
-impl Tail {
-    pub(crate) fn push(&mut self, entry: Entry) {
+impl TailBuffer {
+    pub(crate) fn push(&mut self, entry: WalEntry) {
         self.bytes += entry.payload.len();
         self.entries.push_back(entry);
     }
@@ -142,8 +144,8 @@ impl Tail {
     fn trim(&mut self, unsent_after: Seq, durable: Seq) {
         while let Some(first) = self.entries.front() {
             let sent = first.seq <= unsent_after;
-            let spare = self.bytes > TAIL_BYTES && first.seq <= durable;
-            if !sent && !spare {
+            let is_evictable = self.bytes > MAX_TAIL_BYTES && first.seq <= durable;
+            if !sent && !is_evictable {
                 break;
             }
             self.bytes -= first.payload.len();
@@ -153,23 +155,23 @@ impl Tail {
 
     /// Returns the entries after `after`, up to `max_bytes`. The first entry is returned regardless of its
     /// size. Returns `None` if that entry was already dropped.
-    pub(crate) fn after(&self, after: Seq, max_bytes: usize) -> Option<Vec<Entry>> {
+    pub(crate) fn entries_after(&self, after: Seq, max_bytes: usize) -> Option<Vec<WalEntry>> {
         let first = self.entries.front()?.seq;
         let skip = usize::try_from(after.next().0.checked_sub(first.0)?).ok()?;
         let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            let room = bytes == 0 || bytes + entry.payload.len() <= max_bytes;
+        let fits = |entry: &&WalEntry| {
+            let has_capacity = bytes == 0 || bytes + entry.payload.len() <= max_bytes;
             bytes += entry.payload.len().max(1);
-            room
+            has_capacity
         };
         Some(self.entries.iter().skip(skip).take_while(fits).cloned().collect())
     }
 }
 
 /// Looks up the epochs of entries in the WAL on disk.
-pub(crate) struct LogEpochs(pub(crate) Arc<Store>, pub(crate) ShardId);
+pub(crate) struct WalEpochLookup(pub(crate) Arc<Store>, pub(crate) ShardId);
 
-impl OlderEpochs for LogEpochs {
+impl EpochLookup for WalEpochLookup {
     fn epoch_at(&self, seq: Seq) -> Option<Epoch> {
         self.0.epoch_at(self.1, seq)
     }
@@ -179,33 +181,34 @@ impl OlderEpochs for LogEpochs {
 mod tests {
     use super::*;
 
-    fn tail(seqs: std::ops::Range<u64>) -> Tail {
-        let mut tail = Tail::default();
+    fn tail(seqs: std::ops::Range<u64>) -> TailBuffer {
+        let mut tail = TailBuffer::default();
         for seq in seqs {
             let payload = vec![0; 1 << 20].into();
-            tail.push(Entry { shard: ShardId(1), seq: Seq(seq), epoch: Epoch(1), payload });
+            tail.push(WalEntry { shard: ShardId(1), seq: Seq(seq), epoch: Epoch(1), payload });
         }
         tail
     }
 
     #[test]
-    fn the_tail_gives_what_follows_an_entry() {
+    fn tail_returns_entries_after_seq() {
         let tail = tail(5..9);
         let seqs = |after, max| {
-            tail.after(Seq(after), max).map(|some| some.iter().map(|e| e.seq.0).collect::<Vec<_>>())
+            tail.entries_after(Seq(after), max)
+                .map(|entries| entries.iter().map(|e| e.seq.0).collect::<Vec<_>>())
         };
-        assert_eq!(seqs(3, 1), None, "entry 4 is gone");
-        assert_eq!(seqs(4, 1), Some(vec![5]), "one entry however large");
+        assert_eq!(seqs(3, 1), None, "entry 4 is not buffered");
+        assert_eq!(seqs(4, 1), Some(vec![5]), "the first entry is returned regardless of its size");
         assert_eq!(seqs(5, 3 << 20), Some(vec![6, 7, 8]));
         assert_eq!(seqs(8, 1), Some(vec![]));
     }
 
     #[test]
-    fn the_tail_keeps_what_is_neither_sent_nor_durable() {
+    fn tail_keeps_unsent_entries_until_durable() {
         let mut full = tail(1..11);
         full.trim(Seq(2), Seq(3));
         assert_eq!(full.entries.front().map(|entry| entry.seq), Some(Seq(4)), "3 is on disk, 4 is not");
         full.trim(Seq(2), Seq(10));
-        assert_eq!(full.bytes, TAIL_BYTES);
+        assert_eq!(full.bytes, MAX_TAIL_BYTES);
     }
 }

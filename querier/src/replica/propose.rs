@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tricord_metadata_client::Proposal;
+use tricord_metadata_client::ProposalResponse;
 use tricord_model::NodeId;
-use tricord_replication::{ProposalOutcome, View};
+use tricord_replication::{ProposalOutcome, ReplicaConfig};
 use tricord_routing::ShardConfig;
 
-use super::{ReplicaHandle, Replicas};
+use super::{ReplicaHandle, ReplicaManager};
 
 /// Timeout for one proposal. The state machine retries automatically.
-const LIMIT: Duration = Duration::from_secs(2);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Replicas {
+impl ReplicaManager {
     /// Sends the state machine's proposal and reports the outcome back to it.
-    pub(super) async fn propose(self: Arc<Self>, handle: Arc<ReplicaHandle>, proposed: View) {
-        let _proposal = handle.proposal.lock().await;
+    pub(super) async fn propose(self: Arc<Self>, handle: Arc<ReplicaHandle>, proposed: ReplicaConfig) {
+        let _proposal_guard = handle.proposal_lock.lock().await;
         let expected = proposed.epoch;
         let config = ShardConfig {
             shard: handle.id,
@@ -25,46 +25,46 @@ impl Replicas {
             in_sync: proposed.in_sync,
             joining: proposed.joining,
         };
-        let answer = self.cluster.propose(self.node, expected, &config, LIMIT).await;
-        let outcome = match answer {
-            Ok(answer) => {
-                self.metrics.proposals(if answer.accepted { "accepted" } else { "refused" });
-                report(&config, &answer);
-                let newer = answer.config.epoch > expected;
-                if newer {
+        let response = self.cluster.propose(self.node, expected, &config, PROPOSE_TIMEOUT).await;
+        let outcome = match response {
+            Ok(response) => {
+                self.metrics.record_proposal(if response.accepted { "accepted" } else { "refused" });
+                log_outcome(&config, &response);
+                let is_newer = response.config.epoch > expected;
+                if is_newer {
                     let min_insync = self.cluster.map().min_insync as usize;
-                    self.adopt_shard(&answer.config, min_insync).await;
+                    self.apply_shard_config(&response.config, min_insync).await;
                 }
-                match (answer.accepted, newer) {
+                match (response.accepted, is_newer) {
                     (true, _) => ProposalOutcome::Accepted,
-                    (false, false) => ProposalOutcome::Refused,
+                    (false, false) => ProposalOutcome::Rejected,
                     // Applying the newer configuration normally cancels the proposal. If it is still pending,
                     // the configuration could not be stored.
                     (false, true) => ProposalOutcome::Unknown,
                 }
             }
             Err(error) => {
-                self.metrics.proposals("failed");
-                if let Some(others) = self.told_unanswered.should_log() {
-                    tracing::warn!(shard = handle.id.0, %error, others, "metadata did not answer proposals");
+                self.metrics.record_proposal("failed");
+                if let Some(suppressed) = self.proposal_log_limiter.should_log() {
+                    tracing::warn!(shard = handle.id.0, %error, suppressed, "proposal to the metadata service failed");
                 }
                 ProposalOutcome::Unknown
             }
         };
-        self.machine(&handle, |machine, now_ms| machine.proposed(now_ms, outcome));
+        self.with_machine(&handle, |machine, now_ms| machine.on_proposal_outcome(now_ms, outcome));
     }
 }
 
 /// Logs at debug level, because the metadata service already reports configuration changes, and a rejection
 /// repeats on every attempt while too few replicas are alive.
-fn report(proposed: &ShardConfig, answer: &Proposal) {
+fn log_outcome(proposed: &ShardConfig, response: &ProposalResponse) {
     let ids = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
     let (shard, epoch) = (proposed.shard.0, proposed.epoch.0);
     let (in_sync, joining) = (ids(&proposed.in_sync), ids(&proposed.joining));
-    if answer.accepted {
-        tracing::debug!(shard, epoch, in_sync, joining, "metadata took the shard's new configuration");
+    if response.accepted {
+        tracing::debug!(shard, epoch, in_sync, joining, "metadata service accepted the shard configuration");
     } else {
-        let why = &answer.message;
-        tracing::debug!(shard, epoch, in_sync, joining, %why, "metadata refused a configuration");
+        let reason = &response.message;
+        tracing::debug!(shard, epoch, in_sync, joining, %reason, "metadata service rejected the shard configuration");
     }
 }

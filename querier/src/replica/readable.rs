@@ -5,80 +5,91 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 use tricord_model::Epoch;
-use tricord_replication::Shard;
+use tricord_replication::ShardStateMachine;
 
 /// Validity period of a cached lease. It covers several ticks, each of which renews it, but only a small part
 /// of a real lease.
-const AHEAD_MS: u64 = 100;
+const CACHE_TTL_MS: u64 = 100;
 
 /// The state machine's read lease as of its last change. If the cached lease is not valid, the caller must
 /// check the state machine.
 #[derive(Debug, Default)]
-pub(super) struct Readable {
+pub(super) struct ReadLease {
     epoch: AtomicU64,
     until_ms: AtomicU64,
 }
 
-impl Readable {
+impl ReadLease {
     /// Invalidates the cached lease before the state machine changes.
-    pub(super) fn withdraw(&self) {
+    pub(super) fn revoke(&self) {
         self.until_ms.store(0, SeqCst);
     }
 
     /// Caches the state machine's lease after a change. The caller must hold the state lock. An unchanged
     /// state machine permits reads during one contiguous interval, so checking both ends is enough.
-    pub(super) fn renew(&self, machine: &Shard, now_ms: u64) {
-        if machine.may_read(now_ms) && machine.may_read(now_ms + AHEAD_MS) {
+    pub(super) fn renew(&self, machine: &ShardStateMachine, now_ms: u64) {
+        if machine.may_read(now_ms) && machine.may_read(now_ms + CACHE_TTL_MS) {
             self.epoch.store(machine.stored_epoch().0, SeqCst);
-            self.until_ms.store(now_ms + AHEAD_MS, SeqCst);
+            self.until_ms.store(now_ms + CACHE_TTL_MS, SeqCst);
         }
     }
 
     /// Returns whether the replica may serve a query in `epoch` at `now_ms`, which must not be in the future.
-    pub(super) fn is(&self, epoch: Epoch, now_ms: u64) -> bool {
+    pub(super) fn is_valid(&self, epoch: Epoch, now_ms: u64) -> bool {
         // Epochs only increase, so an expiry time read between two matching epoch reads belongs to that
         // epoch.
-        let is_under = || self.epoch.load(SeqCst) == epoch.0;
-        is_under() && now_ms <= self.until_ms.load(SeqCst) && is_under()
+        let has_epoch = || self.epoch.load(SeqCst) == epoch.0;
+        has_epoch() && now_ms <= self.until_ms.load(SeqCst) && has_epoch()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tricord_model::{NodeId, Seq, ShardId};
-    use tricord_replication::{Boot, OlderEpochs, Position, Timing, View};
+    use tricord_replication::{BootState, EpochLookup, LogPosition, ReplicaConfig, ReplicationTiming};
 
     use super::*;
 
-    struct Trimmed;
+    struct TrimmedLog;
 
-    impl OlderEpochs for Trimmed {
+    impl EpochLookup for TrimmedLog {
         fn epoch_at(&self, _: Seq) -> Option<Epoch> {
             None
         }
     }
 
     #[test]
-    fn it_says_yes_only_for_a_moment_after_the_machine_has() {
+    fn lease_is_valid_briefly_after_renewal() {
         let (node, epoch, now_ms) = (NodeId(1), Epoch(1), 10_000);
-        let (end, older) = (Position { seq: Seq(0), epoch: Epoch(0) }, Box::new(Trimmed));
-        let boot =
-            Boot { node, shard: ShardId(0), end, committed: Seq(0), stored_epoch: Epoch(0), now_ms, older };
-        let (mut machine, readable) = (Shard::new(boot, Timing::default()), Readable::default());
-        machine.epoch_stored(epoch);
-        readable.renew(&machine, now_ms);
-        assert!(!readable.is(epoch, now_ms), "it has no role yet");
+        let (end, epoch_lookup) = (LogPosition { seq: Seq(0), epoch: Epoch(0) }, Box::new(TrimmedLog));
+        let boot = BootState {
+            node,
+            shard: ShardId(0),
+            end,
+            committed: Seq(0),
+            stored_epoch: Epoch(0),
+            now_ms,
+            epoch_lookup,
+        };
+        let (mut machine, lease) =
+            (ShardStateMachine::new(boot, ReplicationTiming::default()), ReadLease::default());
+        machine.on_epoch_stored(epoch);
+        lease.renew(&machine, now_ms);
+        assert!(!lease.is_valid(epoch, now_ms), "the replica has no role yet");
         machine.configure(
             now_ms,
-            View { epoch, primary: Some(node), in_sync: vec![node], joining: vec![] },
+            ReplicaConfig { epoch, primary: Some(node), in_sync: vec![node], joining: vec![] },
             1,
         );
-        readable.renew(&machine, now_ms);
-        assert!(readable.is(epoch, now_ms + AHEAD_MS));
-        assert!(!readable.is(epoch, now_ms + AHEAD_MS + 1) && !readable.is(Epoch(2), now_ms));
-        readable.withdraw();
-        machine.epoch_stored(Epoch(2));
-        readable.renew(&machine, now_ms);
-        assert!(!readable.is(epoch, now_ms) && !readable.is(Epoch(2), now_ms), "another one may lead now");
+        lease.renew(&machine, now_ms);
+        assert!(lease.is_valid(epoch, now_ms + CACHE_TTL_MS));
+        assert!(!lease.is_valid(epoch, now_ms + CACHE_TTL_MS + 1) && !lease.is_valid(Epoch(2), now_ms));
+        lease.revoke();
+        machine.on_epoch_stored(Epoch(2));
+        lease.renew(&machine, now_ms);
+        assert!(
+            !lease.is_valid(epoch, now_ms) && !lease.is_valid(Epoch(2), now_ms),
+            "another replica may be primary now"
+        );
     }
 }

@@ -13,21 +13,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tricord_model::{Epoch, Seq, ShardId};
-use tricord_replication::{Position, Shard, View};
+use tricord_replication::{LogPosition, ReplicaConfig, ShardStateMachine};
 use tricord_routing::{ShardConfig, ShardMap};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::chunks::{invalid, next_chunk, take_chunks};
-use super::handle::State;
-use super::{ReplicaHandle, Replicas, not_here};
+use super::chunks::{invalid, next_chunk, receive_chunks};
+use super::handle::ReplicaState;
+use super::{ReplicaHandle, ReplicaManager, shard_not_hosted};
 use tricord_storage as storage;
 
 /// Timeout for the metadata service to apply a restore proposal.
-const PROPOSE_LIMIT: Duration = Duration::from_secs(5);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Replicas {
+impl ReplicaManager {
     /// Rejects a write or a query while the cluster is being restored.
     pub(crate) fn check_not_restoring(&self) -> Result<(), Error> {
         if self.cluster.is_restoring() {
@@ -41,14 +41,15 @@ impl Replicas {
         // A writer that passed the check before the restoring state began holds `append_lock` until it has
         // appended.
         let is_idle = |handle: &Arc<ReplicaHandle>| {
-            let is_primary = handle.peek(|machine| machine.view().primary == Some(self.node));
-            let _order = is_primary.then(|| handle.order.lock());
-            !(is_primary && handle.peek(Shard::has_pending))
+            let is_primary = handle.inspect_machine(|machine| machine.view().primary == Some(self.node));
+            let _append_guard = is_primary.then(|| handle.append_lock.lock());
+            !(is_primary && handle.inspect_machine(ShardStateMachine::has_pending))
         };
-        status.is_restoring = self.cluster.is_restoring() && self.all().iter().all(is_idle);
+        status.is_restoring = self.cluster.is_restoring() && self.handles().iter().all(is_idle);
         for replica in &mut status.replicas {
             let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
-            let is_resumed = self.cluster.is_restoring() && handle.peek(Shard::last).epoch == Epoch(0);
+            let is_resumed = self.cluster.is_restoring()
+                && handle.inspect_machine(ShardStateMachine::last_position).epoch == Epoch(0);
             replica.has_client_data = !is_resumed && self.store.has_client_data(handle.id);
         }
     }
@@ -73,45 +74,46 @@ impl Replicas {
         chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
         let replicas = self.clone();
-        tokio::spawn(async move { replicas.take_backup(chunks).await }).await.map_err(Error::internal)?
+        tokio::spawn(async move { replicas.receive_backup(chunks).await }).await.map_err(Error::internal)?
     }
 
-    async fn take_backup(
+    async fn receive_backup(
         self: &Arc<Self>,
         mut chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
         let first = next_chunk(&mut chunks).await?;
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
-        self.check_meant(&header.cluster_id, header.to_node)?;
-        self.check_fits(&header)?;
+        self.check_recipient(&header.cluster_id, header.to_node)?;
+        self.check_backup_compatible(&header)?;
         let (shard, last) = (ShardId(header.shard), Seq(header.last_seq));
-        let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
-        let _fill = self.fills.acquire().await.map_err(Error::internal)?;
+        let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
+        let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
         let restored = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
         // The restoring state permits only one backup, so an earlier, interrupted run has already restored
         // this shard.
         if self.cluster.is_restoring()
-            && handle.peek(Shard::last) == (Position { seq: last, epoch: Epoch(0) })
+            && handle.inspect_machine(ShardStateMachine::last_position)
+                == (LogPosition { seq: last, epoch: Epoch(0) })
         {
             return Ok(restored);
         }
-        let config = self.stand_alone(&handle, Epoch(header.epoch)).await?;
+        let config = self.become_sole_replica(&handle, Epoch(header.epoch)).await?;
         if self.cluster.is_restoring() {
             // The other replicas learn this epoch from the first message that they receive afterwards.
             let has_epoch = |map: &ShardMap| map.restore.epochs.get(&shard) >= Some(&config.epoch);
-            self.cluster.wait_for(PROPOSE_LIMIT, has_epoch).await?;
+            self.cluster.wait_for(PROPOSE_TIMEOUT, has_epoch).await?;
         }
-        let filled = {
-            let _turn = handle.turn.lock().await;
-            self.step_aside(&handle, config.epoch).await?;
+        let installed = {
+            let _message_guard = handle.message_lock.lock().await;
+            self.step_down(&handle, config.epoch).await?;
             let (replicas, target) = (self.clone(), handle.clone());
-            take_chunks(first, chunks, move |chunks| replicas.fill(&target, last, chunks)).await
+            receive_chunks(first, chunks, move |chunks| replicas.install_backup(&target, last, chunks)).await
         };
         // Apply any configuration that was skipped while the replica was suspended.
         let map = self.cluster.map();
         let latest = map.shard(shard).filter(|latest| latest.epoch > config.epoch).unwrap_or(&config);
-        self.adopt_shard(latest, map.min_insync as usize).await;
-        filled?;
+        self.apply_shard_config(latest, map.min_insync as usize).await;
+        installed?;
         self.metrics.restored.inc();
         tracing::info!(shard = shard.0, last = last.0, "restored from a backup");
         Ok(restored)
@@ -119,40 +121,43 @@ impl Replicas {
 
     fn check_replaceable(&self, handle: &ReplicaHandle) -> Result<(), Error> {
         let shard = handle.id;
-        let (last, has_pending) = handle.peek(|machine| (machine.last().seq, machine.has_pending()));
+        let (last, has_pending) =
+            handle.inspect_machine(|machine| (machine.last_position().seq, machine.has_pending()));
         if last > Seq(0) && (!self.cluster.is_restoring() || has_pending || self.store.has_client_data(shard))
         {
             return Err(invalid(&format!(
-                "shard {shard} has data: a backup is restored into an empty cluster"
+                "shard {shard} has data; a backup can only be restored into an empty cluster"
             )));
         }
         Ok(())
     }
 
-    fn check_fits(&self, header: &pb::SnapshotHeader) -> Result<(), Error> {
+    fn check_backup_compatible(&self, header: &pb::SnapshotHeader) -> Result<(), Error> {
         let (format, window_ms) = self.store.layout();
         if header.last_seq == 0 {
-            return Err(invalid("a backup of a shard without entries is nothing to restore"));
+            return Err(invalid("cannot restore a shard backup that has no entries"));
         }
         if header.format == 0 || header.format > format {
-            let text = format!(
-                "the backup has format {}, this node knows up to {format}: use a newer build",
+            let message = format!(
+                "the backup has format {}, but this node supports formats up to {format}; use a newer \
+                 version",
                 header.format
             );
-            return Err(invalid(&text));
+            return Err(invalid(&message));
         }
-        self.check_all_read(header.format)?;
+        self.check_cluster_supports_format(header.format)?;
         if header.window_ms != window_ms {
-            let text = format!(
-                "the backup has windows of {} ms, this node has windows of {window_ms} ms",
+            let message = format!(
+                "the backup has windows of {} ms, but this node has windows of {window_ms} ms",
                 header.window_ms
             );
-            return Err(invalid(&text));
+            return Err(invalid(&message));
         }
-        let known = self.store.classes();
-        match header.classes.iter().find(|class| !known.contains(class)) {
+        let known_classes = self.store.classes();
+        match header.classes.iter().find(|class| !known_classes.contains(class)) {
             Some(class) => Err(invalid(&format!(
-                "the backup has data of retention class {class:?}, which retention_classes lacks on this node"
+                "the backup has data of retention class {class:?}, which is missing from \
+                 retention_classes on this node"
             ))),
             None => Ok(()),
         }
@@ -160,59 +165,63 @@ impl Replicas {
 
     /// Makes this node the only in-sync replica of a replaceable shard, and returns the resulting
     /// configuration.
-    async fn stand_alone(
+    async fn become_sole_replica(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
     ) -> Result<ShardConfig, Error> {
-        let (view, stored) = handle.peek(|machine| (machine.view().clone(), machine.stored_epoch()));
+        let (view, stored) =
+            handle.inspect_machine(|machine| (machine.view().clone(), machine.stored_epoch()));
         let shard = handle.id;
         if view.primary != Some(self.node) {
-            let text = format!("node {} is not the primary of shard {shard}", self.node);
-            return Err(Error::new(ErrorKind::NotServing, text));
+            let message = format!("node {} is not the primary of shard {shard}", self.node);
+            return Err(Error::new(ErrorKind::NotServing, message));
         }
         if view.epoch != epoch || stored != epoch {
-            let text = format!("shard {shard} is under epoch {stored} here, not {epoch}");
-            return Err(Error::new(ErrorKind::StaleEpoch, text));
+            let message =
+                format!("shard {shard} is at epoch {stored} on this node, but the request has epoch {epoch}");
+            return Err(Error::new(ErrorKind::StaleEpoch, message));
         }
         self.check_replaceable(handle)?;
         // Skip the proposal if there is no other replica. Otherwise a pending proposal could still add an
         // empty joining replica, and a new epoch invalidates it. In the restoring state, the proposal also
         // records the epoch of the restore.
         if !self.cluster.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
-            let View { epoch, primary, in_sync, joining } = view;
+            let ReplicaConfig { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
         }
-        let answer = self.cluster.propose_restore(self.node, epoch, shard, PROPOSE_LIMIT).await?;
-        if !answer.accepted {
-            return Err(Error::new(ErrorKind::StaleEpoch, answer.message));
+        let response = self.cluster.propose_restore(self.node, epoch, shard, PROPOSE_TIMEOUT).await?;
+        if !response.accepted {
+            return Err(Error::new(ErrorKind::StaleEpoch, response.message));
         }
         let min_insync = self.cluster.map().min_insync as usize;
-        self.adopt_shard(&answer.config, min_insync).await;
-        Ok(answer.config)
+        self.apply_shard_config(&response.config, min_insync).await;
+        Ok(response.config)
     }
 
     /// Steps down as primary and suspends the replica. Fails if entries were written or the configuration
     /// changed in the meantime. The caller must hold the shard's `message_lock`.
-    async fn step_aside(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, epoch: Epoch) -> Result<(), Error> {
+    async fn step_down(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, epoch: Epoch) -> Result<(), Error> {
         let (replicas, handle) = (self.clone(), handle.clone());
         blocking(move || {
-            let _order = handle.order.lock();
+            let _append_guard = handle.append_lock.lock();
             replicas.check_replaceable(&handle)?;
             let (id, node) = (handle.id, replicas.node);
-            replicas.with(&handle, |state, now_ms| {
+            replicas.with_state(&handle, |state, now_ms| {
                 let view = state.machine.view();
-                let alone = view.epoch == epoch && view.primary == Some(node) && view.in_sync == [node];
-                if !alone || state.machine.stored_epoch() != epoch {
-                    let text = format!("shard {id} got another configuration meanwhile");
-                    return Err(Error::new(ErrorKind::StaleEpoch, text));
+                let is_sole_replica =
+                    view.epoch == epoch && view.primary == Some(node) && view.in_sync == [node];
+                if !is_sole_replica || state.machine.stored_epoch() != epoch {
+                    let message = format!("the configuration of shard {id} changed during the restore");
+                    return Err(Error::new(ErrorKind::StaleEpoch, message));
                 }
                 if state.machine.may_grow() {
-                    let text =
-                        format!("shard {id} has just asked for another in-sync replica, which is empty");
-                    return Err(Error::new(ErrorKind::StaleEpoch, text));
+                    let message = format!(
+                        "shard {id} has a pending proposal to add an empty replica to the in-sync set"
+                    );
+                    return Err(Error::new(ErrorKind::StaleEpoch, message));
                 }
-                state.step_aside(now_ms);
+                state.suspend(now_ms);
                 Ok(())
             })
         })
@@ -221,38 +230,39 @@ impl Replicas {
 
     /// Installs the backup and restarts the replica's state machine. If the installation fails, the replica
     /// restarts empty.
-    fn fill(
+    fn install_backup(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         last: Seq,
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, storage::Error>>,
     ) -> Result<(), Error> {
-        let _order = handle.order.lock();
-        let answered = handle.peek(Shard::stored_epoch);
-        let filled = self.forget_after(0).and_then(|()| self.store.install_backup(handle.id, last, chunks));
-        let ready = match &filled {
+        let _append_guard = handle.append_lock.lock();
+        let stored_epoch = handle.inspect_machine(ShardStateMachine::stored_epoch);
+        let installed =
+            self.raise_min_map_version(0).and_then(|()| self.store.install_backup(handle.id, last, chunks));
+        let ready = match &installed {
             Ok(()) => Ok(()),
             Err(_) => self.store.create_shard(handle.id),
         };
-        let ready = ready.and_then(|()| self.store.store_epoch(handle.id, answered));
-        let machine = self.new_machine(handle.id, answered);
-        self.with(handle, |state, _| state.begin_anew(machine));
-        Ok(filled.and(ready)?)
+        let ready = ready.and_then(|()| self.store.store_epoch(handle.id, stored_epoch));
+        let machine = self.new_machine(handle.id, stored_epoch);
+        self.with_state(handle, |state, _| state.resume_with(machine));
+        Ok(installed.and(ready)?)
     }
 }
 
-impl State {
+impl ReplicaState {
     /// Removes the replica's role and ignores configurations until it is resumed.
-    fn step_aside(&mut self, now_ms: u64) {
-        let none = View { epoch: self.machine.view().epoch, ..View::default() };
-        self.configure(now_ms, none, 1);
-        self.aside = true;
+    fn suspend(&mut self, now_ms: u64) {
+        let empty_config = ReplicaConfig { epoch: self.machine.view().epoch, ..ReplicaConfig::default() };
+        self.configure(now_ms, empty_config, 1);
+        self.is_suspended = true;
     }
 
     /// Resumes the replica with a new, unconfigured state machine.
-    fn begin_anew(&mut self, machine: Shard) {
+    fn resume_with(&mut self, machine: ShardStateMachine) {
         self.machine = machine;
-        self.aside = false;
+        self.is_suspended = false;
     }
 }
 
@@ -260,6 +270,8 @@ impl ReplicaHandle {
     /// Returns whether the last entry was written before the shard was replaced in `restored_epoch`. Restored
     /// entries have epoch 0.
     pub(super) fn predates_restore(&self, restored_epoch: Epoch) -> bool {
-        restored_epoch > Epoch(0) && (Epoch(1)..restored_epoch).contains(&self.peek(Shard::last).epoch)
+        restored_epoch > Epoch(0)
+            && (Epoch(1)..restored_epoch)
+                .contains(&self.inspect_machine(ShardStateMachine::last_position).epoch)
     }
 }

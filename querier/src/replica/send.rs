@@ -12,136 +12,145 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use tricord_model::{Epoch, NodeId, Seq};
-use tricord_replication::{Ack, AckResult, Plan, Position, Pulses};
+use tricord_replication::{AckResult, AppendAck, HeartbeatSender, LogPosition, SendPlan};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
 
-use super::{ReplicaHandle, Replicas};
-use tricord_storage::Entry;
+use super::{ReplicaHandle, ReplicaManager};
+use tricord_storage::WalEntry;
 
 /// Payload size at which no more shards are added to a message.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Payload limit for one shard within a message.
 const MAX_SHARD_BYTES: usize = 2 << 20;
 /// Maximum number of messages in flight to one peer, for each of the two send loops.
-const MAX_URGENT: usize = 8;
-const MAX_CATCH_UP: usize = 2;
+const MAX_IN_SYNC_MESSAGES: usize = 8;
+const MAX_CATCH_UP_MESSAGES: usize = 2;
 /// Timeout for a message to a replica that is catching up.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// An idle send loop polls at this interval, in case it missed a wakeup.
-const IDLE: Duration = Duration::from_millis(500);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replication state for another data node.
-pub(super) struct Peer {
+pub(super) struct PeerState {
     pub(super) node: NodeId,
-    pub(super) pulses: Mutex<Pulses>,
-    pub(super) heartbeats: AtomicUsize,
+    pub(super) heartbeat_sender: Mutex<HeartbeatSender>,
+    pub(super) heartbeats_in_flight: AtomicUsize,
     /// The peer's storage format version, after the peer has reported it.
     pub(super) format: Mutex<Option<u32>>,
     /// The peer session whose format was last requested.
-    pub(super) asked: AtomicU64,
+    pub(super) format_session: AtomicU64,
     /// Lease releases to send with the next heartbeat.
     pub(super) releases: Mutex<Vec<pb::ReleasedShard>>,
-    urgent: Notify,
-    catch_up: Notify,
+    in_sync_notify: Notify,
+    catch_up_notify: Notify,
 }
 
-impl Peer {
+impl PeerState {
     /// Wakes both send loops to check for new entries.
     pub(super) fn wake(&self) {
-        self.urgent.notify_one();
-        self.catch_up.notify_one();
+        self.in_sync_notify.notify_one();
+        self.catch_up_notify.notify_one();
     }
 }
 
 /// The entries of one shard within a replication message.
-struct Part {
+struct ShardAppend {
     handle: Arc<ReplicaHandle>,
-    plan: Plan,
-    entries: Vec<Entry>,
+    plan: SendPlan,
+    entries: Vec<WalEntry>,
 }
 
-impl Replicas {
+impl ReplicaManager {
     /// Returns the state of a peer. The first call for a node starts its send loops.
-    pub(super) fn peer(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
+    pub(super) fn peer(self: &Arc<Self>, node: NodeId) -> Arc<PeerState> {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_insert_with(|| {
-            let peer = Arc::new(Peer {
+            let peer = Arc::new(PeerState {
                 node,
-                pulses: Mutex::new(Pulses::new(self.session)),
-                heartbeats: AtomicUsize::new(0),
+                heartbeat_sender: Mutex::new(HeartbeatSender::new(self.session)),
+                heartbeats_in_flight: AtomicUsize::new(0),
                 format: Mutex::default(),
-                asked: AtomicU64::new(0),
+                format_session: AtomicU64::new(0),
                 releases: Mutex::default(),
-                urgent: Notify::new(),
-                catch_up: Notify::new(),
+                in_sync_notify: Notify::new(),
+                catch_up_notify: Notify::new(),
             });
-            tokio::spawn(self.clone().send_loop(peer.clone(), true, MAX_URGENT));
-            tokio::spawn(self.clone().send_loop(peer.clone(), false, MAX_CATCH_UP));
+            tokio::spawn(self.clone().send_loop(peer.clone(), true, MAX_IN_SYNC_MESSAGES));
+            tokio::spawn(self.clone().send_loop(peer.clone(), false, MAX_CATCH_UP_MESSAGES));
             peer
         });
         peer.clone()
     }
 
-    async fn send_loop(self: Arc<Self>, peer: Arc<Peer>, urgent: bool, window: usize) {
-        let permits = Arc::new(Semaphore::new(window));
+    async fn send_loop(self: Arc<Self>, peer: Arc<PeerState>, for_in_sync: bool, max_in_flight: usize) {
+        let permits = Arc::new(Semaphore::new(max_in_flight));
         loop {
             let Ok(permit) = permits.clone().acquire_owned().await else { return };
-            let parts = self.gather(&peer, urgent).await;
-            if parts.is_empty() {
-                let woken = if urgent { peer.urgent.notified() } else { peer.catch_up.notified() };
+            let appends = self.collect_appends(&peer, for_in_sync).await;
+            if appends.is_empty() {
+                let woken = if for_in_sync {
+                    peer.in_sync_notify.notified()
+                } else {
+                    peer.catch_up_notify.notified()
+                };
                 tokio::select! {
                     () = self.shutdown.cancelled() => return,
-                    _ = timeout(IDLE, woken) => continue,
+                    _ = timeout(IDLE_POLL_INTERVAL, woken) => continue,
                 }
             }
             let replicas = self.clone();
             let node = peer.node;
             tokio::spawn(async move {
-                replicas.send(node, parts, urgent).await;
+                replicas.send_appends(node, appends, for_in_sync).await;
                 drop(permit);
             });
         }
     }
 
     /// Collects the pending entries of all shards for a peer, up to the message size limit.
-    async fn gather(self: &Arc<Self>, peer: &Arc<Peer>, urgent: bool) -> Vec<Part> {
-        let (mut parts, mut bytes) = (Vec::new(), 0);
-        for handle in self.all() {
+    async fn collect_appends(self: &Arc<Self>, peer: &Arc<PeerState>, for_in_sync: bool) -> Vec<ShardAppend> {
+        let (mut appends, mut bytes) = (Vec::new(), 0);
+        for handle in self.handles() {
             if bytes >= MAX_MESSAGE_BYTES {
                 peer.wake();
                 break;
             }
-            let plan = self.with(&handle, |state, now_ms| {
+            let plan = self.with_state(&handle, |state, now_ms| {
                 let in_sync = state.machine.view().in_sync.contains(&peer.node);
-                let plan = (in_sync == urgent).then(|| state.machine.plan(now_ms, peer.node)).flatten()?;
-                let wanted = plan.last > plan.previous.seq;
-                let entries =
-                    if wanted { state.tail.after(plan.previous.seq, MAX_SHARD_BYTES) } else { Some(vec![]) };
+                let plan = (in_sync == for_in_sync)
+                    .then(|| state.machine.next_message(now_ms, peer.node))
+                    .flatten()?;
+                let has_entries = plan.last > plan.previous.seq;
+                let entries = if has_entries {
+                    state.tail.entries_after(plan.previous.seq, MAX_SHARD_BYTES)
+                } else {
+                    Some(vec![])
+                };
                 Some((plan, entries))
             });
             let Some((plan, entries)) = plan else { continue };
             let entries = match entries {
                 Some(entries) => entries,
-                None => match self.read_back(&handle, &plan, peer.node).await {
+                None => match self.read_from_wal(&handle, &plan, peer.node).await {
                     Some(entries) => entries,
                     None => continue,
                 },
             };
             bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
-            parts.push(Part { handle, plan, entries });
+            appends.push(ShardAppend { handle, plan, entries });
         }
-        parts
+        appends
     }
 
     /// Reads entries that are no longer buffered from the WAL. On failure, notifies the state machine and
     /// returns `None`.
-    async fn read_back(
+    async fn read_from_wal(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
-        plan: &Plan,
+        plan: &SendPlan,
         to: NodeId,
-    ) -> Option<Vec<Entry>> {
+    ) -> Option<Vec<WalEntry>> {
         let (store, shard, after) = (self.store.clone(), handle.id, plan.previous.seq);
         let read = blocking(move || store.entries(shard, after, MAX_SHARD_BYTES)).await;
         let ticket = plan.ticket;
@@ -149,71 +158,76 @@ impl Replicas {
             Ok(Some(entries)) if entries.first().is_some_and(|first| first.seq == after.next()) => {
                 return Some(entries.into_iter().filter(|entry| entry.seq <= plan.last).collect());
             }
-            Ok(None) => self.machine(handle, |machine, _| machine.needs_snapshot(to, ticket)),
-            Ok(Some(_)) => self.machine(handle, |machine, now_ms| machine.send_failed(now_ms, to, ticket)),
+            Ok(None) => self.with_machine(handle, |machine, _| machine.on_entries_trimmed(to, ticket)),
+            Ok(Some(_)) => {
+                self.with_machine(handle, |machine, now_ms| machine.on_send_failed(now_ms, to, ticket))
+            }
             Err(error) => {
-                tracing::error!(shard = shard.0, %error, "cannot read the log back");
-                self.machine(handle, |machine, now_ms| machine.send_failed(now_ms, to, ticket));
+                tracing::error!(shard = shard.0, %error, "cannot read entries from the WAL");
+                self.with_machine(handle, |machine, now_ms| machine.on_send_failed(now_ms, to, ticket));
             }
         }
         None
     }
 
-    async fn send(self: &Arc<Self>, to: NodeId, parts: Vec<Part>, urgent: bool) {
+    async fn send_appends(self: &Arc<Self>, to: NodeId, appends: Vec<ShardAppend>, for_in_sync: bool) {
         let request = pb::ReplicateRequest {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
             to_node: to.0,
-            shards: parts.iter().map(|part| message_of(part, self.restored_epoch(&part.handle))).collect(),
+            shards: appends
+                .iter()
+                .map(|append| append_to_proto(append, self.restored_epoch(&append.handle)))
+                .collect(),
         };
         let started = self.now_ms();
-        let limit = match urgent {
+        let rpc_timeout = match for_in_sync {
             true => Duration::from_millis(self.timing.follower_timeout_ms),
-            false => CATCH_UP_LIMIT,
+            false => CATCH_UP_TIMEOUT,
         };
-        let answer = match self.cluster.data_node(to) {
-            Ok(node) => timeout(limit, node.replicate(request)).await,
+        let response = match self.cluster.data_node(to) {
+            Ok(node) => timeout(rpc_timeout, node.replicate(request)).await,
             Err(error) => Ok(Err(error)),
         };
-        self.metrics.replicated(self.now_ms() - started, &answer);
-        let acks = match answer {
-            Ok(Ok(answer)) => answer.shards,
+        self.metrics.record_replication(self.now_ms() - started, &response);
+        let acks = match response {
+            Ok(Ok(response)) => response.shards,
             Ok(Err(error)) => {
-                tracing::debug!(node = to.0, %error, "a message was not taken");
+                tracing::debug!(node = to.0, %error, "replication request failed");
                 Vec::new()
             }
             Err(_) => Vec::new(),
         };
-        for part in parts {
-            let ack = acks.iter().find(|ack| ack.shard == part.handle.id.0).map(ack_of);
-            let ticket = part.plan.ticket;
-            self.machine(&part.handle, |machine, now_ms| match ack {
-                Some(ack) => machine.acked(now_ms, to, ticket, ack),
-                None => machine.send_failed(now_ms, to, ticket),
+        for append in appends {
+            let ack = acks.iter().find(|ack| ack.shard == append.handle.id.0).map(ack_from_proto);
+            let ticket = append.plan.ticket;
+            self.with_machine(&append.handle, |machine, now_ms| match ack {
+                Some(ack) => machine.on_append_ack(now_ms, to, ticket, ack),
+                None => machine.on_send_failed(now_ms, to, ticket),
             });
         }
     }
 }
 
-fn message_of(part: &Part, restored_epoch: Epoch) -> pb::ShardEntries {
-    let entry_of = |entry: &Entry| pb::LogEntry {
+fn append_to_proto(append: &ShardAppend, restored_epoch: Epoch) -> pb::ShardEntries {
+    let entry_to_proto = |entry: &WalEntry| pb::LogEntry {
         seq: entry.seq.0,
         epoch: entry.epoch.0,
         payload: entry.payload.clone(),
     };
     pb::ShardEntries {
-        shard: part.handle.id.0,
-        epoch: part.plan.epoch.0,
-        previous_seq: part.plan.previous.seq.0,
-        previous_epoch: part.plan.previous.epoch.0,
-        entries: part.entries.iter().map(entry_of).collect(),
-        committed_seq: part.plan.committed.0,
-        epoch_start: part.plan.epoch_start.0,
+        shard: append.handle.id.0,
+        epoch: append.plan.epoch.0,
+        previous_seq: append.plan.previous.seq.0,
+        previous_epoch: append.plan.previous.epoch.0,
+        entries: append.entries.iter().map(entry_to_proto).collect(),
+        committed_seq: append.plan.committed.0,
+        epoch_start: append.plan.epoch_start.0,
         restored_epoch: restored_epoch.0,
     }
 }
 
-fn ack_of(ack: &pb::ShardAck) -> Ack {
+fn ack_from_proto(ack: &pb::ShardAck) -> AppendAck {
     use pb::shard_ack::Result as Wire;
     let result = match ack.result() {
         Wire::Ok => AckResult::Ok,
@@ -222,10 +236,10 @@ fn ack_of(ack: &pb::ShardAck) -> Ack {
         Wire::NotReplica => AckResult::NotReplica,
         Wire::Failed => AckResult::Failed,
     };
-    Ack {
+    AppendAck {
         epoch: Epoch(ack.epoch),
         result,
-        durable: Position { seq: Seq(ack.durable_seq), epoch: Epoch(ack.durable_epoch) },
+        durable: LogPosition { seq: Seq(ack.durable_seq), epoch: Epoch(ack.durable_epoch) },
         committed: Seq(ack.committed_seq),
     }
 }

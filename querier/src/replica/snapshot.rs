@@ -9,24 +9,24 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
-use tricord_replication::{Position, SnapshotVerdict};
+use tricord_replication::{LogPosition, SnapshotVerdict};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::chunks::{CHUNKS_AHEAD, invalid, next_chunk, take_chunks};
-use super::formats::ask_format;
-use super::{ReplicaHandle, Replicas, not_here};
+use super::chunks::{READ_AHEAD_CHUNKS, invalid, next_chunk, receive_chunks};
+use super::formats::fetch_format;
+use super::{ReplicaHandle, ReplicaManager, shard_not_hosted};
 use tricord_storage as storage;
 
 /// Timeout for transferring an entire snapshot.
-const LIMIT: Duration = Duration::from_secs(3_600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-impl Replicas {
+impl ReplicaManager {
     /// Sends a shard's committed state to a joining replica.
     pub(super) async fn send_snapshot(self: Arc<Self>, handle: Arc<ReplicaHandle>, to: NodeId) {
         let shard = handle.id.0;
-        let result = match self.snapshots.acquire().await {
-            Ok(_permit) => self.try_snapshot(&handle, to).await,
+        let result = match self.snapshot_permits.acquire().await {
+            Ok(_permit) => self.try_send_snapshot(&handle, to).await,
             Err(_) => return,
         };
         let end = match result {
@@ -36,31 +36,36 @@ impl Replicas {
                 Some(end)
             }
             Err(error) => {
-                if let Some(others) = self.told_unsent.should_log() {
-                    tracing::warn!(shard, node = to.0, %error, others, "cannot send a snapshot");
+                if let Some(suppressed) = self.snapshot_log_limiter.should_log() {
+                    tracing::warn!(shard, node = to.0, %error, suppressed, "cannot send a snapshot");
                 }
                 None
             }
         };
-        self.machine(&handle, |machine, now_ms| machine.snapshot_done(now_ms, to, end));
+        self.with_machine(&handle, |machine, now_ms| machine.on_snapshot_done(now_ms, to, end));
     }
 
-    async fn try_snapshot(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, to: NodeId) -> Result<Seq, Error> {
-        let epoch = handle.peek(|machine| machine.view().epoch);
+    async fn try_send_snapshot(
+        self: &Arc<Self>,
+        handle: &Arc<ReplicaHandle>,
+        to: NodeId,
+    ) -> Result<Seq, Error> {
+        let epoch = handle.inspect_machine(|machine| machine.view().epoch);
         let node = self.cluster.data_node(to)?;
-        let to = (to, ask_format(&*node).await?);
-        let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
+        let to = (to, fetch_format(&*node).await?);
+        let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let (replicas, shard) = (self.clone(), handle.id);
         // The reading thread blocks while the channel is full, and exits if the receiver disconnects.
         let reading = tokio::task::spawn_blocking(move || replicas.read_snapshot(shard, epoch, to, &sender));
-        let sent = timeout(LIMIT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
-        let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "the snapshot took too long"))?;
+        let sent =
+            timeout(SNAPSHOT_TIMEOUT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
+        let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "snapshot transfer timed out"))?;
         match sent {
             // A receiver that already has the data may respond before the last chunk is read.
-            Ok(taken) => Ok(Seq(taken.durable_seq)),
-            Err(refused) => {
+            Ok(response) => Ok(Seq(response.durable_seq)),
+            Err(error) => {
                 reading.await.map_err(Error::internal)??;
-                Err(refused)
+                Err(error)
             }
         }
     }
@@ -72,10 +77,10 @@ impl Replicas {
         (to, format): (NodeId, u32),
         sender: &mpsc::Sender<Result<pb::SnapshotChunk, Error>>,
     ) -> Result<(), Error> {
-        self.check_reads(shard, (to, format))?;
+        self.check_peer_supports_shard(shard, (to, format))?;
         let (end, chunks) = self.store.snapshot(shard)?;
         // Check again, because a concurrent flush may have raised the shard's format.
-        self.check_reads(shard, (to, format))?;
+        self.check_peer_supports_shard(shard, (to, format))?;
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
@@ -96,65 +101,64 @@ impl Replicas {
         chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
         let replicas = self.clone();
-        tokio::spawn(async move { replicas.take_snapshot(chunks).await }).await.map_err(Error::internal)?
+        tokio::spawn(async move { replicas.receive_snapshot(chunks).await }).await.map_err(Error::internal)?
     }
 
-    async fn take_snapshot(
+    async fn receive_snapshot(
         self: &Arc<Self>,
         mut chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
         let first = next_chunk(&mut chunks).await?;
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
-        self.check_meant(&header.cluster_id, header.to_node)?;
+        self.check_recipient(&header.cluster_id, header.to_node)?;
         let shard = ShardId(header.shard);
-        let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
-        let _fill = self.fills.acquire().await.map_err(Error::internal)?;
-        let _turn = handle.turn.lock().await;
+        let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
+        let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
+        let _message_guard = handle.message_lock.lock().await;
         let (from, epoch) = (NodeId(header.from_node), Epoch(header.epoch));
         let end = Seq(header.last_seq);
-        match self.machine(&handle, |machine, _| machine.validate_snapshot(from, epoch, end)) {
+        match self.with_machine(&handle, |machine, _| machine.validate_snapshot(from, epoch, end)) {
             SnapshotVerdict::Install => {}
-            SnapshotVerdict::Held(held) => {
-                return Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: held.0 });
+            SnapshotVerdict::AlreadyStored(stored_seq) => {
+                return Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: stored_seq.0 });
             }
-            SnapshotVerdict::Refused => {
-                let text =
-                    format!("shard {shard} does not take a snapshot from node {from} under epoch {epoch}");
-                return Err(Error::new(ErrorKind::StaleEpoch, text));
+            SnapshotVerdict::Rejected => {
+                let message = format!("shard {shard} rejected a snapshot from node {from} in epoch {epoch}");
+                return Err(Error::new(ErrorKind::StaleEpoch, message));
             }
         }
-        let end = Position { seq: end, epoch: Epoch(header.last_epoch) };
+        let end = LogPosition { seq: end, epoch: Epoch(header.last_epoch) };
         let replicas = self.clone();
         let target = handle.clone();
-        take_chunks(first, chunks, move |chunks| replicas.install(&target, end, chunks)).await?;
+        receive_chunks(first, chunks, move |chunks| replicas.install_chunks(&target, end, chunks)).await?;
         self.metrics.snapshots_installed.inc();
         tracing::info!(shard = shard.0, last = end.seq.0, "installed a snapshot");
         Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: end.seq.0 })
     }
 
-    fn install(
+    fn install_chunks(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
-        end: Position,
+        end: LogPosition,
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, storage::Error>>,
     ) -> Result<(), Error> {
-        let _order = handle.order.lock();
-        self.forget_after(0)?;
-        let position = storage::Position { seq: end.seq, epoch: end.epoch };
+        let _append_guard = handle.append_lock.lock();
+        self.raise_min_map_version(0)?;
+        let position = storage::WalPosition { seq: end.seq, epoch: end.epoch };
         let mut counted = chunks.inspect(|chunk| {
             let bytes = chunk.as_ref().map_or(0, Vec::len);
-            handle.arrived_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            handle.snapshot_received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         });
         let installed = self.store.install(handle.id, position, &mut counted);
-        handle.arrived_bytes.store(0, Ordering::Relaxed);
+        handle.snapshot_received_bytes.store(0, Ordering::Relaxed);
         if installed.is_err() {
             // The old data is gone. Recreate the shard as empty, and keep the epoch in which it has already
             // responded.
             self.store.create_shard(handle.id)?;
-            self.store.store_epoch(handle.id, handle.peek(|machine| machine.stored_epoch()))?;
+            self.store.store_epoch(handle.id, handle.inspect_machine(|machine| machine.stored_epoch()))?;
         }
-        let end = if installed.is_ok() { end } else { Position::default() };
-        self.machine(handle, |machine, _| machine.installed(end));
+        let end = if installed.is_ok() { end } else { LogPosition::default() };
+        self.with_machine(handle, |machine, _| machine.on_snapshot_installed(end));
         Ok(installed?)
     }
 }

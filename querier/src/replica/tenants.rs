@@ -5,32 +5,32 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_metadata_client::TenantUse;
-use tricord_replication::RoleName;
+use tricord_replication::ReplicaRole;
 
-use super::Replicas;
+use super::ReplicaManager;
 
 /// Interval between counts. With many tenants, counting takes longer than the rest of a status report.
-const COUNT_EVERY: Duration = Duration::from_secs(5);
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of tenants in a heartbeat.
 const MAX_TENANTS: usize = 1_000;
 
 /// The latest counts and the time at which they were taken.
 #[derive(Debug, Default)]
-pub(crate) struct TenantSeries(Mutex<Option<(Instant, Vec<TenantUse>)>>);
+pub(crate) struct TenantSeriesCache(Mutex<Option<(Instant, Vec<TenantUse>)>>);
 
-impl TenantSeries {
+impl TenantSeriesCache {
     /// Returns the tenants with the most series in the shards for which this node is primary.
-    pub(crate) fn report(&self, replicas: &Replicas) -> Vec<TenantUse> {
+    pub(crate) fn report(&self, replicas: &ReplicaManager) -> Vec<TenantUse> {
         let mut last = self.0.lock();
         match &*last {
-            Some((at, tenants)) if at.elapsed() < COUNT_EVERY => tenants.clone(),
+            Some((counted_at, tenants)) if counted_at.elapsed() < COUNT_INTERVAL => tenants.clone(),
             _ => {
-                let tenants = count(replicas);
-                let shown = &replicas.metrics.tenant_series;
-                shown.clear();
-                for of in &tenants {
-                    let label = vec![("tenant".to_owned(), of.tenant.clone())];
-                    shown.get_or_create(&label).set(i64::try_from(of.series).unwrap_or(i64::MAX));
+                let tenants = count_series(replicas);
+                let gauges = &replicas.metrics.tenant_series;
+                gauges.clear();
+                for usage in &tenants {
+                    let label = vec![("tenant".to_owned(), usage.tenant.clone())];
+                    gauges.get_or_create(&label).set(i64::try_from(usage.series).unwrap_or(i64::MAX));
                 }
                 *last = Some((Instant::now(), tenants.clone()));
                 tenants
@@ -39,10 +39,10 @@ impl TenantSeries {
     }
 }
 
-fn count(replicas: &Replicas) -> Vec<TenantUse> {
+fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
     let (now_ms, mut series) = (replicas.now_ms(), BTreeMap::new());
-    for handle in replicas.all() {
-        if handle.peek(|machine| machine.status(now_ms).role) == RoleName::Primary {
+    for handle in replicas.handles() {
+        if handle.inspect_machine(|machine| machine.status(now_ms).role) == ReplicaRole::Primary {
             replicas.store.add_series_by_tenant(handle.id, &mut series);
         }
     }
@@ -53,7 +53,7 @@ fn count(replicas: &Replicas) -> Vec<TenantUse> {
     };
     let mut tenants: Vec<TenantUse> = series.into_iter().map(tenant).collect();
     if tenants.len() > MAX_TENANTS {
-        tenants.sort_by_key(|of| std::cmp::Reverse(of.series));
+        tenants.sort_by_key(|usage| std::cmp::Reverse(usage.series));
         tenants.truncate(MAX_TENANTS);
     }
     tenants

@@ -14,11 +14,11 @@ use futures::StreamExt;
 use prost::Message;
 use tempfile::TempDir;
 use tricord_fragment::{Fragment, FragmentBody, LabelQuery, Partial, PartialBody, QueryLimits};
-use tricord_http_server::Health;
-use tricord_metadata_client::{Cluster, NodeAddress};
+use tricord_http_server::HealthChecks;
+use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_model::{
-    Batch, ByteSize, Epoch, HumanDuration, Labels, NodeId, Sample, SeriesBatch, ShardId, SpanRecord, Tenant,
-    Value,
+    Batch, ByteSize, Epoch, HumanDuration, Labels, NodeId, Sample, SampleValue, SeriesBatch, ShardId,
+    SpanRecord, Tenant,
 };
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
 use tricord_runtime::{MemoryBudget, Metrics, Shutdown};
@@ -27,55 +27,55 @@ use tricord_wire::proto::metadata::ShardMap as EncodedMap;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use super::read_map;
-use crate::{Config, Deps, Querier};
+use crate::{Config, Querier, QuerierDeps};
 
 const SHARDS: u32 = 4;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A node that fails every request.
-struct Dead;
+struct DeadNode;
 
 #[async_trait::async_trait]
-impl DataNode for Dead {
+impl DataNode for DeadNode {
     async fn write(&self, _: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn replicate(&self, _: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn beacon(&self, _: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn install_snapshot(
         &self,
         _: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
-        Err(gone())
+        Err(node_down())
     }
 
     async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
 
     async fn execute(&self, _: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
 }
 
-fn gone() -> Error {
-    Error::new(ErrorKind::Unavailable, "the node is gone")
+fn node_down() -> Error {
+    Error::new(ErrorKind::Unavailable, "the node is down")
 }
 
 fn address(node: u64) -> NodeAddress {
@@ -83,9 +83,9 @@ fn address(node: u64) -> NodeAddress {
 }
 
 /// Builds a map in which all shards have the same replicas. The first node of `in_sync` is the primary.
-fn map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: u32) -> ShardMap {
+fn shard_map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: u32) -> ShardMap {
     let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-    let node_of = |id: u64| NodeInfo {
+    let node_info = |id: u64| NodeInfo {
         id: NodeId(id),
         role: NodeRole::Querier,
         rpc: address(id).rpc,
@@ -95,7 +95,7 @@ fn map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: 
         alive: true,
         draining: false,
     };
-    let shard_of = |shard| ShardConfig {
+    let shard_config = |shard| ShardConfig {
         shard: ShardId(shard),
         epoch: Epoch(epoch),
         primary: in_sync.first().copied().map(NodeId),
@@ -105,8 +105,8 @@ fn map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: 
     ShardMap {
         version: epoch * 1_000,
         cluster_id: "test".to_owned(),
-        shards: (0..SHARDS).map(shard_of).collect(),
-        nodes: (1..=3).map(node_of).collect(),
+        shards: (0..SHARDS).map(shard_config).collect(),
+        nodes: (1..=3).map(node_info).collect(),
         replicas,
         min_insync,
         format_level: tricord_routing::FORMAT_LEVEL,
@@ -114,11 +114,11 @@ fn map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: 
     }
 }
 
-async fn start(cluster: &Cluster, dir: &Path, node: u64) -> Querier {
+async fn start(cluster: &ClusterHandle, dir: &Path, node: u64) -> Querier {
     start_with(cluster, dir, node, Config::default()).await
 }
 
-async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) -> Querier {
+async fn start_with(cluster: &ClusterHandle, dir: &Path, node: u64, config: Config) -> Querier {
     let config = Config {
         data_dir: dir.join(format!("node-{node}")),
         // Disable retention, because the test samples have fixed timestamps.
@@ -132,11 +132,11 @@ async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) ->
     };
     let started = Instant::now();
     loop {
-        let deps = Deps {
+        let deps = QuerierDeps {
             cluster: cluster.clone(),
             metrics: Metrics::new(),
             memory: MemoryBudget::new(1 << 30),
-            health: Health::new(),
+            health: HealthChecks::new(),
             address: address(node),
             is_single_process: false,
             scheduler: tricord_runtime::FairScheduler::new(),
@@ -151,8 +151,8 @@ async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) ->
 }
 
 /// Simulates the crash of a node.
-async fn kill(cluster: &Cluster, querier: Querier, node: u64) {
-    cluster.set_local(NodeId(node), Arc::new(Dead));
+async fn kill(cluster: &ClusterHandle, querier: Querier, node: u64) {
+    cluster.set_local(NodeId(node), Arc::new(DeadNode));
     querier.kill().await;
 }
 
@@ -163,27 +163,28 @@ fn series(shard: u32) -> Labels {
 const START_MS: i64 = 1_700_000_000_000;
 
 /// Writes a sample with a serial number to a shard's primary. Returns `Ok` if the write was acknowledged.
-async fn write(cluster: &Cluster, shard: u32, serial: u64) -> Result<(), Error> {
-    let sample = Sample { t_ms: START_MS + serial as i64, start_ms: 0, value: Value::Float(serial as f64) };
-    let one = SeriesBatch { labels: series(shard), samples: vec![sample], ..SeriesBatch::default() };
-    assert_eq!(send(cluster, shard, one, 3_000).await?.samples, 1);
+async fn write(cluster: &ClusterHandle, shard: u32, serial: u64) -> Result<(), Error> {
+    let sample =
+        Sample { t_ms: START_MS + serial as i64, start_ms: 0, value: SampleValue::Float(serial as f64) };
+    let series_batch = SeriesBatch { labels: series(shard), samples: vec![sample], ..SeriesBatch::default() };
+    assert_eq!(send(cluster, shard, series_batch, 3_000).await?.samples, 1);
     Ok(())
 }
 
 /// Writes a series to a shard's primary.
 async fn send(
-    cluster: &Cluster,
+    cluster: &ClusterHandle,
     shard: u32,
-    one: SeriesBatch,
+    series_batch: SeriesBatch,
     timeout_ms: u64,
 ) -> Result<pb::WriteCounts, Error> {
-    let batch = Batch { series: vec![one], metadata: vec![], spans: Vec::<SpanRecord>::new() };
+    let batch = Batch { series: vec![series_batch], metadata: vec![], spans: Vec::<SpanRecord>::new() };
     send_batch(cluster, shard, batch.encode(), timeout_ms).await
 }
 
 /// Writes an encoded batch to a shard's primary.
 async fn send_batch(
-    cluster: &Cluster,
+    cluster: &ClusterHandle,
     shard: u32,
     batch: Vec<u8>,
     timeout_ms: u64,
@@ -197,15 +198,15 @@ async fn send_batch(
         timeout_ms,
         internal: false,
     };
-    let answer = cluster.data_node(config.primary.unwrap())?.write(request).await?;
-    match answer.shards.into_iter().next().unwrap() {
+    let response = cluster.data_node(config.primary.unwrap())?.write(request).await?;
+    match response.shards.into_iter().next().unwrap() {
         pb::ShardWriteResult { failure: Some(failure), .. } => Err(failure.into()),
         pb::ShardWriteResult { counts, .. } => Ok(counts.unwrap()),
     }
 }
 
 /// Retries until the write is acknowledged.
-async fn must_write(cluster: &Cluster, shard: u32, serial: u64) {
+async fn must_write(cluster: &ClusterHandle, shard: u32, serial: u64) {
     let started = Instant::now();
     while let Err(error) = write(cluster, shard, serial).await {
         assert!(error.retryable(), "{error:?}");
@@ -214,24 +215,24 @@ async fn must_write(cluster: &Cluster, shard: u32, serial: u64) {
     }
 }
 
-async fn wait_until(holds: impl Fn() -> bool) {
+async fn wait_until(condition: impl Fn() -> bool) {
     let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < DEADLINE, "it never comes to that");
+    while !condition() {
+        assert!(started.elapsed() < DEADLINE, "timeout waiting for the condition");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Reads the serial numbers of each shard from a node.
-async fn try_read(cluster: &Cluster, node: u64) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
-    read_as(cluster, node, false).await
+async fn try_read(cluster: &ClusterHandle, node: u64) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
+    read_with(cluster, node, false).await
 }
 
 /// Like [`try_read`]. With `allow_stale`, an in-sync replica may respond without a read lease.
-async fn read_as(
-    cluster: &Cluster,
+async fn read_with(
+    cluster: &ClusterHandle,
     node: u64,
-    may_be_behind: bool,
+    allow_stale: bool,
 ) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
     let map = cluster.map();
     let query = LabelQuery { matchers: vec![], start_ms: START_MS, end_ms: START_MS + 1_000_000, limit: 0 };
@@ -239,7 +240,7 @@ async fn read_as(
     let fragment = Fragment {
         now_ms: START_MS,
         horizon_ms: i64::MIN,
-        past_logs: Vec::new(),
+        expired_logs: Vec::new(),
         limits: QueryLimits::default(),
         body: FragmentBody::Raw(LabelQuery { matchers: vec![vec![matcher]], ..query }),
     };
@@ -248,7 +249,7 @@ async fn read_as(
         tenant: Tenant::DEFAULT.to_owned(),
         shards: map.shards.iter().map(|c| pb::ShardEpoch { shard: c.shard.0, epoch: c.epoch.0 }).collect(),
         fragment: fragment.encode().unwrap().into(),
-        may_be_behind,
+        may_be_behind: allow_stale,
         ..pb::ExecuteRequest::default()
     };
     let mut chunks = cluster.data_node(NodeId(node))?.execute(request).await?;
@@ -257,15 +258,15 @@ async fn read_as(
         bytes.extend_from_slice(&chunk?.partial);
     }
     let PartialBody::Raw(rows) = Partial::decode(&bytes).unwrap().body else { panic!("not raw samples") };
-    let shard_of = |labels: &Labels| labels.get("shard").unwrap().parse::<u32>().unwrap();
-    Ok(rows.iter().map(|(labels, points)| (shard_of(labels), serials(points))).collect())
+    let parse_shard = |labels: &Labels| labels.get("shard").unwrap().parse::<u32>().unwrap();
+    Ok(rows.iter().map(|(labels, points)| (parse_shard(labels), serials(points))).collect())
 }
 
-fn serials(points: &tricord_model::Points) -> Vec<u64> {
+fn serials(points: &tricord_model::SeriesPoints) -> Vec<u64> {
     points.iter().map(|point| (point.t_ms - START_MS) as u64).collect()
 }
 
-async fn read(cluster: &Cluster, node: u64) -> BTreeMap<u32, Vec<u64>> {
+async fn read(cluster: &ClusterHandle, node: u64) -> BTreeMap<u32, Vec<u64>> {
     let started = Instant::now();
     loop {
         match try_read(cluster, node).await {
@@ -284,9 +285,9 @@ fn expected(serials: std::ops::Range<u64>) -> BTreeMap<u32, Vec<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_primary_takes_nothing_acknowledged_with_it_and_rejoins() {
+async fn failover_keeps_acknowledged_writes_and_old_primary_rejoins() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
     let first = start(&cluster, dir.path(), 1).await;
     let second = start(&cluster, dir.path(), 2).await;
     let third = start(&cluster, dir.path(), 3).await;
@@ -296,11 +297,15 @@ async fn a_lost_primary_takes_nothing_acknowledged_with_it_and_rejoins() {
         }
     }
     for node in 1..=3 {
-        assert_eq!(read(&cluster, node).await, expected(0..50), "every in-sync replica answers the same");
+        assert_eq!(
+            read(&cluster, node).await,
+            expected(0..50),
+            "all in-sync replicas must return the same data"
+        );
     }
     kill(&cluster, first, 1).await;
     assert!(write(&cluster, 0, 50).await.is_err());
-    assert!(cluster.set_map(map(100, &[2, 3], &[], 3, 2)));
+    assert!(cluster.set_map(shard_map(100, &[2, 3], &[], 3, 2)));
     for serial in 50..100 {
         for shard in 0..SHARDS {
             must_write(&cluster, shard, serial).await;
@@ -308,7 +313,7 @@ async fn a_lost_primary_takes_nothing_acknowledged_with_it_and_rejoins() {
     }
     assert_eq!(read(&cluster, 2).await, expected(0..100));
     assert_eq!(read(&cluster, 3).await, expected(0..100));
-    cluster.set_map(map(200, &[2, 3], &[1], 3, 2));
+    cluster.set_map(shard_map(200, &[2, 3], &[1], 3, 2));
     let first = start(&cluster, dir.path(), 1).await;
     let rejoined = |map: &ShardMap| map.shards.iter().all(|config| config.in_sync.contains(&NodeId(1)));
     cluster.wait_for(DEADLINE, rejoined).await.unwrap();
@@ -324,9 +329,9 @@ async fn a_lost_primary_takes_nothing_acknowledged_with_it_and_rejoins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_follower_is_taken_out_and_writes_go_on() {
+async fn writes_continue_after_dead_follower_is_removed() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
     let first = start(&cluster, dir.path(), 1).await;
     let second = start(&cluster, dir.path(), 2).await;
     let third = start(&cluster, dir.path(), 3).await;
@@ -336,30 +341,35 @@ async fn a_dead_follower_is_taken_out_and_writes_go_on() {
     let config = cluster.map().shard(ShardId(0)).cloned().unwrap();
     assert_eq!((config.in_sync, config.joining), (vec![NodeId(1), NodeId(2)], vec![NodeId(3)]));
     kill(&cluster, second, 2).await;
-    let refused = write(&cluster, 0, 2).await.unwrap_err();
-    assert!(refused.retryable(), "{refused:?}");
-    assert_eq!(cluster.map().shard(ShardId(0)).unwrap().in_sync.len(), 2, "never fewer than the minimum");
+    let error = write(&cluster, 0, 2).await.unwrap_err();
+    assert!(error.retryable(), "{error:?}");
+    assert_eq!(
+        cluster.map().shard(ShardId(0)).unwrap().in_sync.len(),
+        2,
+        "the in-sync set must not shrink below min_insync"
+    );
     first.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_increment_is_acknowledged_no_sooner_than_the_first() {
+async fn retried_delta_waits_for_replication() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1, 2], &[], 2, 2));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2], &[], 2, 2));
     let first = start(&cluster, dir.path(), 1).await;
     let second = start(&cluster, dir.path(), 2).await;
     must_write(&cluster, 0, 0).await;
     kill(&cluster, second, 2).await;
     let increment = Sample { start_ms: START_MS, ..Sample::float(START_MS + 10, 1.0) };
     let labels = Labels::from_pairs([("__name__", "orders_total")]);
-    let one = SeriesBatch { labels, samples: vec![increment], delta: true, ..SeriesBatch::default() };
+    let series_batch =
+        SeriesBatch { labels, samples: vec![increment], delta: true, ..SeriesBatch::default() };
     for _ in 0..2 {
-        let error = send(&cluster, 0, one.clone(), 100).await.expect_err("the follower does not have it");
+        let error = send(&cluster, 0, series_batch.clone(), 100).await.expect_err("the follower is down");
         assert!(error.retryable(), "{error:?}");
     }
     let second = start(&cluster, dir.path(), 2).await;
     let started = Instant::now();
-    while let Err(error) = send(&cluster, 0, one.clone(), 3_000).await {
+    while let Err(error) = send(&cluster, 0, series_batch.clone(), 3_000).await {
         assert!(error.retryable() && started.elapsed() < DEADLINE, "{error:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -369,9 +379,9 @@ async fn a_repeated_increment_is_acknowledged_no_sooner_than_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_of_three_answers_those_who_take_what_may_be_behind() {
+async fn last_replica_serves_only_stale_reads() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
     let first = start(&cluster, dir.path(), 1).await;
     let second = start(&cluster, dir.path(), 2).await;
     let third = start(&cluster, dir.path(), 3).await;
@@ -382,41 +392,41 @@ async fn the_last_of_three_answers_those_who_take_what_may_be_behind() {
     kill(&cluster, third, 3).await;
     let started = Instant::now();
     while try_read(&cluster, 1).await.is_ok() {
-        assert!(started.elapsed() < DEADLINE, "its lease never ends");
+        assert!(started.elapsed() < DEADLINE, "the lease did not expire");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(read_as(&cluster, 1, true).await.unwrap(), expected(0..1));
+    assert_eq!(read_with(&cluster, 1, true).await.unwrap(), expected(0..1));
     assert_eq!(try_read(&cluster, 1).await.unwrap_err().kind, ErrorKind::NotServing);
     // A replica that is not in sync rejects even stale reads.
-    assert!(cluster.set_map(map(100, &[2, 3], &[1], 3, 2)));
+    assert!(cluster.set_map(shard_map(100, &[2, 3], &[1], 3, 2)));
     let started = Instant::now();
-    while read_as(&cluster, 1, true).await.is_ok() {
-        assert!(started.elapsed() < DEADLINE, "a replica that was left out answers");
+    while read_with(&cluster, 1, true).await.is_ok() {
+        assert!(started.elapsed() < DEADLINE, "a removed replica still serves reads");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     first.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_keeps_the_last_map() {
+async fn persists_latest_map_at_shutdown() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
     let first = start(&cluster, dir.path(), 1).await;
-    let kept = || {
+    let persisted_epoch = || {
         let map = read_map(&dir.path().join("node-1/querier"));
         EncodedMap::decode(map.as_slice()).unwrap().shards.iter().map(|shard| shard.epoch).max()
     };
-    wait_until(|| kept() == Some(1)).await;
-    assert!(cluster.set_map(map(2, &[1], &[], 1, 1)));
+    wait_until(|| persisted_epoch() == Some(1)).await;
+    assert!(cluster.set_map(shard_map(2, &[1], &[], 1, 1)));
     wait_until(|| first.replicas.store.stored_epoch(ShardId(0)) == Epoch(2)).await;
     first.stop().await.unwrap();
-    wait_until(|| kept() == Some(2)).await;
+    wait_until(|| persisted_epoch() == Some(2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_copy_serves_at_once_after_a_restart() {
+async fn sole_replica_serves_after_restart() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
     let querier = start(&cluster, dir.path(), 1).await;
     for serial in 0..20 {
         must_write(&cluster, 1, serial).await;
@@ -425,7 +435,7 @@ async fn a_single_copy_serves_at_once_after_a_restart() {
     let querier = start(&cluster, dir.path(), 1).await;
     must_write(&cluster, 1, 20).await;
     assert_eq!(read(&cluster, 1).await, BTreeMap::from([(1, (0..21).collect())]));
-    cluster.set_local(NodeId(1), Arc::new(Dead));
+    cluster.set_local(NodeId(1), Arc::new(DeadNode));
     querier.stop().await.unwrap();
     let querier = start(&cluster, dir.path(), 1).await;
     assert_eq!(read(&cluster, 1).await, BTreeMap::from([(1, (0..21).collect())]), "after a flush too");
@@ -433,14 +443,14 @@ async fn a_single_copy_serves_at_once_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_meant_for_others_are_refused() {
+async fn rejects_misdirected_and_malformed_requests() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
     let querier = start(&cluster, dir.path(), 1).await;
     must_write(&cluster, 0, 0).await;
     let service = querier.service();
-    let wrong = pb::WriteRequest { cluster_id: "other".to_owned(), ..pb::WriteRequest::default() };
-    assert_eq!(service.write(wrong).await.unwrap_err().kind, ErrorKind::Invalid);
+    let other_cluster = pb::WriteRequest { cluster_id: "other".to_owned(), ..pb::WriteRequest::default() };
+    assert_eq!(service.write(other_cluster).await.unwrap_err().kind, ErrorKind::Invalid);
     let batch = Batch::default().encode();
     let stale = pb::WriteRequest {
         cluster_id: "test".to_owned(),
@@ -448,8 +458,8 @@ async fn requests_meant_for_others_are_refused() {
         shards: vec![pb::ShardWrite { shard: 0, epoch: 7, batch: batch.into(), series: None }],
         ..pb::WriteRequest::default()
     };
-    let answer = service.write(stale).await.unwrap();
-    assert_eq!(answer.shards[0].failure.as_ref().unwrap().kind, "stale_epoch");
+    let response = service.write(stale).await.unwrap();
+    assert_eq!(response.shards[0].failure.as_ref().unwrap().kind, "stale_epoch");
     let garbage = pb::ExecuteRequest {
         cluster_id: "test".to_owned(),
         tenant: "default".to_owned(),
@@ -461,9 +471,9 @@ async fn requests_meant_for_others_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joiner_gets_a_snapshot_of_what_the_log_has_trimmed() {
+async fn joining_replica_gets_snapshot_after_wal_trim() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
     let small = Config { log_segment_bytes: ByteSize::kib(1), log_keep_segments: 0, ..Config::default() };
     let first = start_with(&cluster, dir.path(), 1, small).await;
     for serial in 0..50 {
@@ -476,13 +486,13 @@ async fn a_joiner_gets_a_snapshot_of_what_the_log_has_trimmed() {
     let trimmed = |shard| matches!(store.entries(ShardId(shard), tricord_model::Seq(0), 1 << 20), Ok(None));
     let started = Instant::now();
     while !(0..SHARDS).all(trimmed) {
-        assert!(started.elapsed() < DEADLINE, "the log is not trimmed");
+        assert!(started.elapsed() < DEADLINE, "the WAL was not trimmed");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     for shard in 0..SHARDS {
         must_write(&cluster, shard, 50).await;
     }
-    cluster.set_map(map(100, &[1], &[2], 2, 1));
+    cluster.set_map(shard_map(100, &[1], &[2], 2, 1));
     let second = start(&cluster, dir.path(), 2).await;
     let joined = |map: &ShardMap| map.shards.iter().all(|config| config.in_sync.contains(&NodeId(2)));
     cluster.wait_for(DEADLINE, joined).await.unwrap();

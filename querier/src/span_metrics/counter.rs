@@ -5,58 +5,58 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt};
 use tricord_model::codec::CodecError;
-use tricord_model::{Receipt, Receipts, SpanView, SpansView, Tenant, TraceId};
+use tricord_model::{ReceiptReader, SpanLinkReceipt, SpanView, SpansView, Tenant, TraceId};
 use tricord_storage::traces::receipts;
 
-use super::durations::{Bounds, Durations, Example};
-use super::edges::{Edge, Edges};
-use super::labels::{Key, KeyBuffer};
-use super::roots::{Root, Roots, Waiting};
+use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
+use super::edges::{EdgeStats, ServiceGraph};
+use super::labels::{KeyBuffer, LabelKey};
+use super::roots::{PendingSpan, RootResolver, RootSpan};
 use super::settings::SpanMetricsConfig;
-use super::span::{Span, of_resource};
+use super::span::{SpanFields, resource_attribute};
 
 /// Maximum number of spans per shard and tenant that are tracked for deduplication.
-const MAX_SEEN: usize = 1 << 21;
+const MAX_DEDUP_SPANS: usize = 1 << 21;
 /// OpenTelemetry's service name for spans that have none.
-const UNKNOWN: &str = "unknown_service";
+const UNKNOWN_SERVICE: &str = "unknown_service";
 
 /// The settings for counting, with bucket bounds in nanoseconds.
 #[derive(Debug)]
-pub(super) struct Rules {
-    spans: Bounds,
-    edges: Bounds,
+pub(super) struct CounterConfig {
+    span_bounds: BucketBounds,
+    edge_bounds: BucketBounds,
     dimensions: Vec<String>,
     by_root: bool,
 }
 
 /// The durations and total size of the spans with one label set.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Calls {
-    pub(super) durations: Durations,
+pub(super) struct CallStats {
+    pub(super) durations: DurationHistogram,
     pub(super) bytes: u64,
 }
 
 /// One tenant's counts for one period.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct PeriodCounts {
     /// Keyed by service, name, kind and status, followed by the configured dimensions.
-    pub(super) calls: HashMap<Key, Calls>,
+    pub(super) calls: HashMap<LabelKey, CallStats>,
     /// Keyed by client, server and connection type.
-    pub(super) edges: HashMap<Key, Edge>,
+    pub(super) edges: HashMap<LabelKey, EdgeStats>,
 }
 
 /// Counts the spans of a shard.
 #[derive(Debug)]
-pub(super) struct Counter {
-    rules: Arc<Rules>,
-    tenants: HashMap<Tenant, OfTenant>,
+pub(super) struct SpanCounter {
+    config: Arc<CounterConfig>,
+    tenants: HashMap<Tenant, TenantCounter>,
 }
 
 #[derive(Debug, Default)]
-struct OfTenant {
-    calls: HashMap<Key, Calls>,
-    edges: Edges,
-    roots: Roots,
+struct TenantCounter {
+    calls: HashMap<LabelKey, CallStats>,
+    edges: ServiceGraph,
+    roots: RootResolver,
     /// Hashes of the spans in this period and the previous one. The value is whether the span was last seen
     /// in an odd period.
     seen: HashMap<u64, bool>,
@@ -65,27 +65,27 @@ struct OfTenant {
 }
 
 /// The service and resource that the spans of one process share.
-struct Source<'a> {
+struct SpanOrigin<'a> {
     service: Arc<str>,
     resource: &'a [u8],
 }
 
-impl<'a> Source<'a> {
+impl<'a> SpanOrigin<'a> {
     fn new(resource: &'a [u8]) -> Self {
-        let service = of_resource(resource, "service.name").unwrap_or(UNKNOWN.into());
+        let service = resource_attribute(resource, "service.name").unwrap_or(UNKNOWN_SERVICE.into());
         Self { service: Arc::from(&*service), resource }
     }
 }
 
-impl Rules {
+impl CounterConfig {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
-        let bounds = |all: &[tricord_model::HumanDuration]| Bounds {
-            ns: all.iter().map(|bound| bound.as_millis().saturating_mul(1_000_000)).collect(),
+        let bounds = |durations: &[tricord_model::HumanDuration]| BucketBounds {
+            ns: durations.iter().map(|bound| bound.as_millis().saturating_mul(1_000_000)).collect(),
             histograms: config.histograms,
         };
         Self {
-            spans: bounds(&config.buckets),
-            edges: bounds(&config.graph_buckets),
+            span_bounds: bounds(&config.buckets),
+            edge_bounds: bounds(&config.graph_buckets),
             dimensions: config.dimensions.clone(),
             by_root: config.by_trace_root,
         }
@@ -93,113 +93,116 @@ impl Rules {
 }
 
 /// Returns a span's duration and weight as an exemplar candidate.
-fn example(view: &SpanView<'_>, span: &Span<'_>) -> Example {
-    Example {
+fn to_exemplar(view: &SpanView<'_>, span: &SpanFields<'_>) -> ExemplarSpan {
+    ExemplarSpan {
         ns: view.end_ns.saturating_sub(view.start_ns),
         trace: view.trace_id,
-        at_ms: (view.end_ns / 1_000_000) as i64,
+        end_ms: (view.end_ns / 1_000_000) as i64,
         weight: span.weight(&view.trace_id),
     }
 }
 
-impl Counter {
-    pub(super) fn new(rules: Arc<Rules>) -> Self {
-        Self { rules, tenants: HashMap::new() }
+impl SpanCounter {
+    pub(super) fn new(config: Arc<CounterConfig>) -> Self {
+        Self { config, tenants: HashMap::new() }
     }
 
     /// Counts encoded spans of a tenant.
     pub(super) fn add(&mut self, tenant: &Tenant, encoded: &[u8]) -> Result<(), CodecError> {
         if !self.tenants.contains_key(tenant) {
-            self.tenants.insert(tenant.clone(), OfTenant::default());
+            self.tenants.insert(tenant.clone(), TenantCounter::default());
         }
-        let Some(of) = self.tenants.get_mut(tenant) else { return Ok(()) };
+        let Some(counter) = self.tenants.get_mut(tenant) else { return Ok(()) };
         let spans = SpansView::read(encoded)?;
-        let sources: Vec<Source<'_>> =
-            spans.resources().iter().map(|resource| Source::new(resource)).collect();
+        let origins: Vec<SpanOrigin<'_>> =
+            spans.resources().iter().map(|resource| SpanOrigin::new(resource)).collect();
         for view in spans {
             let view = view?;
-            if let Some(source) = sources.get(view.place) {
-                of.add(&view, source, &self.rules);
+            if let Some(origin) = origins.get(view.resource_index) {
+                counter.add(&view, origin, &self.config);
             }
         }
-        for receipt in Receipts::new(receipts(encoded)) {
-            of.add_receipt(&receipt?, &self.rules);
+        for receipt in ReceiptReader::new(receipts(encoded)) {
+            counter.add_receipt(&receipt?, &self.config);
         }
         Ok(())
     }
 
     /// Ends the current period and returns each tenant's counts.
-    pub(super) fn end(&mut self) -> Vec<(Tenant, Counted)> {
-        let rules = Arc::clone(&self.rules);
-        let mut all = Vec::new();
-        self.tenants.retain(|tenant, of| {
-            let counted = of.end(&rules);
-            if !(counted.calls.is_empty() && counted.edges.is_empty()) {
-                all.push((tenant.clone(), counted));
+    pub(super) fn end_period(&mut self) -> Vec<(Tenant, PeriodCounts)> {
+        let config = Arc::clone(&self.config);
+        let mut results = Vec::new();
+        self.tenants.retain(|tenant, counter| {
+            let counts = counter.end_period(&config);
+            if !(counts.calls.is_empty() && counts.edges.is_empty()) {
+                results.push((tenant.clone(), counts));
             }
-            !of.is_empty()
+            !counter.is_empty()
         });
-        all
+        results
     }
 }
 
-impl OfTenant {
-    fn add(&mut self, view: &SpanView<'_>, source: &Source<'_>, rules: &Rules) {
-        let span = Span::read(view.span);
-        if !self.is_new(number(&view.trace_id, view.span_id, view.start_ns ^ u64::from(span.kind) << 60)) {
+impl TenantCounter {
+    fn add(&mut self, view: &SpanView<'_>, origin: &SpanOrigin<'_>, config: &CounterConfig) {
+        let span = SpanFields::parse(view.span);
+        if !self.is_new(span_hash(&view.trace_id, view.span_id, view.start_ns ^ u64::from(span.kind) << 60)) {
             return;
         }
-        let key = self.key.begin(source.service.as_bytes()).push(span.name).push(&[span.kind, span.status]);
-        for name in &rules.dimensions {
-            let value = span.attribute(name).or_else(|| of_resource(source.resource, name));
+        let key = self.key.begin(origin.service.as_bytes()).push(span.name).push(&[span.kind, span.status]);
+        for name in &config.dimensions {
+            let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
         }
-        let (example, bytes) = (example(view, &span), view.span.len() as u64);
-        if rules.by_root {
+        let (exemplar, bytes) = (to_exemplar(view, &span), view.span.len() as u64);
+        if config.by_root {
             if span.parent.is_none() {
-                let root = Root { service: Arc::clone(&source.service), name: span.name.into() };
+                let root = RootSpan { service: Arc::clone(&origin.service), name: span.name.into() };
                 self.roots.insert(view.trace_id, root);
             }
-            let waiting = Waiting { key: key.key().into(), span: example, bytes };
-            if let Some(Waiting { key, span, bytes }) = self.roots.wait(waiting) {
-                count(&mut self.calls, &key, span, bytes, &rules.spans);
+            let pending = PendingSpan { key: key.key().into(), span: exemplar, bytes };
+            if let Some(PendingSpan { key, span, bytes }) = self.roots.defer(pending) {
+                record_call(&mut self.calls, &key, span, bytes, &config.span_bounds);
             }
         } else {
-            count(&mut self.calls, key.key(), example, bytes, &rules.spans);
+            record_call(&mut self.calls, key.key(), exemplar, bytes, &config.span_bounds);
         }
-        self.edges.add(view, &span, example, &source.service, &rules.edges);
+        self.edges.add(view, &span, exemplar, &origin.service, &config.edge_bounds);
     }
 
     /// Counts a receipt: a span in another trace consumed a message that a span in this shard produced.
-    fn add_receipt(&mut self, receipt: &Receipt<'_>, rules: &Rules) {
-        let taken = number(&receipt.trace_id, receipt.span_id, receipt.start_ns);
-        if self.is_new(number(&receipt.sender_trace, receipt.sender, taken)) {
-            let service = if receipt.service.is_empty() { UNKNOWN } else { &receipt.service };
-            self.edges.add_receipt(receipt, service.into(), &rules.edges);
+    fn add_receipt(&mut self, receipt: &SpanLinkReceipt<'_>, config: &CounterConfig) {
+        let consumer_id = span_hash(&receipt.trace_id, receipt.span_id, receipt.start_ns);
+        if self.is_new(span_hash(&receipt.producer_trace_id, receipt.producer_span_id, consumer_id)) {
+            let service = if receipt.service.is_empty() { UNKNOWN_SERVICE } else { &receipt.service };
+            self.edges.add_receipt(receipt, service.into(), &config.edge_bounds);
         }
     }
 
     /// Records a span and returns `false` if it was seen recently. Clients retry unacknowledged writes,
     /// possibly batched with other spans.
     fn is_new(&mut self, id: u64) -> bool {
-        if self.seen.len() >= MAX_SEEN {
+        if self.seen.len() >= MAX_DEDUP_SPANS {
             return !self.seen.contains_key(&id);
         }
         self.seen.insert(id, self.is_odd).is_none()
     }
 
-    fn end(&mut self, rules: &Rules) -> Counted {
+    fn end_period(&mut self, config: &CounterConfig) -> PeriodCounts {
         let is_odd = self.is_odd;
-        self.seen.retain(|_, of| *of == is_odd);
+        self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd);
         self.is_odd = !is_odd;
-        for (Waiting { key, span, bytes }, root) in self.roots.end() {
+        for (PendingSpan { key, span, bytes }, root) in self.roots.end_period() {
             let key = self.key.resume(&key);
-            if let Some(Root { service, name }) = root {
+            if let Some(RootSpan { service, name }) = root {
                 key.push(service.as_bytes()).push(&name);
             }
-            count(&mut self.calls, key.key(), span, bytes, &rules.spans);
+            record_call(&mut self.calls, key.key(), span, bytes, &config.span_bounds);
         }
-        Counted { calls: std::mem::take(&mut self.calls), edges: self.edges.end(&rules.edges) }
+        PeriodCounts {
+            calls: std::mem::take(&mut self.calls),
+            edges: self.edges.end_period(&config.edge_bounds),
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -208,12 +211,18 @@ impl OfTenant {
 }
 
 /// Hashes the identity of a span for deduplication.
-fn number(trace: &TraceId, span: [u8; 8], more: u64) -> u64 {
+fn span_hash(trace: &TraceId, span: [u8; 8], salt: u64) -> u64 {
     let trace = trace.0.last_chunk().map_or(0, |id| u64::from_le_bytes(*id));
-    trace.rotate_left(32) ^ u64::from_le_bytes(span) ^ more.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    trace.rotate_left(32) ^ u64::from_le_bytes(span) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-fn count(calls: &mut HashMap<Key, Calls>, key: &[u8], span: Example, bytes: u64, bounds: &Bounds) {
+fn record_call(
+    calls: &mut HashMap<LabelKey, CallStats>,
+    key: &[u8],
+    span: ExemplarSpan,
+    bytes: u64,
+    bounds: &BucketBounds,
+) {
     let calls = match calls.get_mut(key) {
         Some(calls) => calls,
         None => calls.entry(key.into()).or_default(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, TraceId, Value};
+use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, SampleValue, TraceId};
 
 use super::settings::Histograms;
 
@@ -13,24 +13,24 @@ const NS_PER_S: f64 = 1e9;
 
 /// Upper bounds of classic buckets, in nanoseconds.
 #[derive(Clone, Debug)]
-pub(super) struct Bounds {
+pub(super) struct BucketBounds {
     pub(super) ns: Vec<u64>,
     pub(super) histograms: Histograms,
 }
 
 /// A span's duration and weight, with the trace ID and time for an exemplar. Ordered by duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Example {
+pub(super) struct ExemplarSpan {
     pub(super) ns: u64,
     pub(super) trace: TraceId,
-    pub(super) at_ms: i64,
+    pub(super) end_ms: i64,
     /// The number of spans that this span represents after head sampling.
     pub(super) weight: u64,
 }
 
 /// The distribution of span durations for one label set.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Durations {
+pub(super) struct DurationHistogram {
     pub(super) count: u64,
     sum_ns: u128,
     /// Non-cumulative count of each classic bucket, without `+Inf`. Empty until the first span is added.
@@ -38,24 +38,24 @@ pub(super) struct Durations {
     native: BTreeMap<i32, u64>,
     zeros: u64,
     /// The longest span.
-    pub(super) example: Option<Example>,
+    pub(super) exemplar: Option<ExemplarSpan>,
 }
 
-impl Durations {
-    pub(super) fn add(&mut self, example: Example, bounds: &Bounds) {
-        let weight = example.weight;
+impl DurationHistogram {
+    pub(super) fn add(&mut self, exemplar: ExemplarSpan, bounds: &BucketBounds) {
+        let weight = exemplar.weight;
         self.count = self.count.saturating_add(weight);
-        self.sum_ns = self.sum_ns.saturating_add(u128::from(example.ns) * u128::from(weight));
-        self.example = self.example.max(Some(example));
+        self.sum_ns = self.sum_ns.saturating_add(u128::from(exemplar.ns) * u128::from(weight));
+        self.exemplar = self.exemplar.max(Some(exemplar));
         if bounds.histograms.has_classic() {
             self.buckets.resize(bounds.ns.len(), 0);
-            let at = bounds.ns.partition_point(|bound| *bound < example.ns);
-            if let Some(bucket) = self.buckets.get_mut(at) {
+            let index = bounds.ns.partition_point(|bound| *bound < exemplar.ns);
+            if let Some(bucket) = self.buckets.get_mut(index) {
                 *bucket = bucket.saturating_add(weight);
             }
         }
         if bounds.histograms.has_native() {
-            let bucket = match example.ns {
+            let bucket = match exemplar.ns {
                 0 => &mut self.zeros,
                 ns => self.native.entry(native_bucket(ns)).or_default(),
             };
@@ -69,22 +69,22 @@ impl Durations {
     }
 
     /// Returns the number of durations at or below the upper bound of a classic bucket.
-    pub(super) fn up_to(&self, bound: usize) -> u64 {
-        self.buckets.iter().take(bound + 1).fold(0, |sum, bucket| sum.saturating_add(*bucket))
+    pub(super) fn cumulative_count(&self, bucket_index: usize) -> u64 {
+        self.buckets.iter().take(bucket_index + 1).fold(0, |sum, bucket| sum.saturating_add(*bucket))
     }
 
-    pub(super) fn native(&self) -> Value {
-        let (mut spans, mut populations) = (Vec::<BucketSpan>::new(), Vec::new());
+    pub(super) fn to_native(&self) -> SampleValue {
+        let (mut spans, mut bucket_counts) = (Vec::<BucketSpan>::new(), Vec::new());
         let mut next = 0;
-        for (at, count) in &self.native {
-            match spans.last_mut().filter(|_| *at == next) {
+        for (index, count) in &self.native {
+            match spans.last_mut().filter(|_| *index == next) {
                 Some(run) => run.length += 1,
-                None => spans.push(BucketSpan { offset: *at - next, length: 1 }),
+                None => spans.push(BucketSpan { offset: *index - next, length: 1 }),
             }
-            populations.push(*count as f64);
-            next = *at + 1;
+            bucket_counts.push(*count as f64);
+            next = *index + 1;
         }
-        Value::Histogram(Arc::new(FloatHistogram {
+        SampleValue::Histogram(Arc::new(FloatHistogram {
             counter_reset_hint: CounterResetHint::Unknown,
             schema: SCHEMA,
             zero_threshold: 1e-128,
@@ -92,7 +92,7 @@ impl Durations {
             count: self.count as f64,
             sum: self.sum(),
             positive_spans: spans,
-            positive_buckets: populations,
+            positive_buckets: bucket_counts,
             ..FloatHistogram::default()
         }))
     }
@@ -108,25 +108,31 @@ fn native_bucket(ns: u64) -> i32 {
 mod tests {
     use super::*;
 
-    fn counted(histograms: Histograms, all: &[u64]) -> Durations {
-        let bounds = Bounds { ns: vec![2_000_000, 4_000_000], histograms };
-        let mut durations = Durations::default();
-        let example = |ns| Example { ns, trace: TraceId::default(), at_ms: 0, weight: 1 };
-        all.iter().for_each(|ns| durations.add(example(*ns), &bounds));
+    fn build_histogram(histograms: Histograms, durations_ns: &[u64]) -> DurationHistogram {
+        let bounds = BucketBounds { ns: vec![2_000_000, 4_000_000], histograms };
+        let mut durations = DurationHistogram::default();
+        let exemplar = |ns| ExemplarSpan { ns, trace: TraceId::default(), end_ms: 0, weight: 1 };
+        durations_ns.iter().for_each(|ns| durations.add(exemplar(*ns), &bounds));
         durations
     }
 
     #[test]
-    fn a_bound_belongs_to_its_bucket() {
-        let all = counted(Histograms::Classic, &[2_000_000, 2_000_001, 4_000_000, 4_000_001]);
-        assert_eq!((all.up_to(0), all.up_to(1), all.count), (1, 3, 4));
-        assert_eq!(all.sum(), 0.012_000_002);
+    fn upper_bounds_are_inclusive() {
+        let histogram = build_histogram(Histograms::Classic, &[2_000_000, 2_000_001, 4_000_000, 4_000_001]);
+        assert_eq!(
+            (histogram.cumulative_count(0), histogram.cumulative_count(1), histogram.count),
+            (1, 3, 4)
+        );
+        assert_eq!(histogram.sum(), 0.012_000_002);
     }
 
     #[test]
-    fn native_buckets_hold_what_they_say() {
-        let all = counted(Histograms::Native, &[0, 1_000_000_000, 1_000_000_001, 2_000_000_000, 500_000_000]);
-        let Value::Histogram(native) = all.native() else { panic!("no histogram") };
+    fn builds_native_histogram_buckets() {
+        let histogram = build_histogram(
+            Histograms::Native,
+            &[0, 1_000_000_000, 1_000_000_001, 2_000_000_000, 500_000_000],
+        );
+        let SampleValue::Histogram(native) = histogram.to_native() else { panic!("no histogram") };
         assert_eq!(native.validate(), Ok(()));
         let run = |offset, length| BucketSpan { offset, length };
         assert_eq!(native.positive_spans, [run(-8, 1), run(7, 2), run(6, 1)]);

@@ -11,291 +11,324 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use smallvec::SmallVec;
-use tricord_model::{Receipt, SpanView, TraceId};
+use tricord_model::{SpanLinkReceipt, SpanView, TraceId};
 
-use super::durations::{Bounds, Durations, Example};
-use super::labels::{Key, KeyBuffer};
-use super::span::{Peer, Span, kind};
+use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
+use super::labels::{KeyBuffer, LabelKey};
+use super::span::{PeerAttribute, SpanFields, kind};
 
 /// Maximum number of waiting callers, and of waiting callees, per shard, tenant and period. Additional spans
 /// can pair with the waiting spans but do not wait themselves.
-const MAX_WAITING: usize = 100_000;
+const MAX_UNPAIRED_SPANS: usize = 100_000;
 /// The client name for calls from outside the system.
 const USER: &str = "user";
 const DATABASE: &str = "database";
 const MESSAGING: &str = "messaging_system";
 const VIRTUAL: &str = "virtual_node";
 
-const DATABASE_NAMES: [Peer; 4] = [Peer::Namespace, Peer::Name, Peer::SystemName, Peer::System];
+const DATABASE_NAMES: [PeerAttribute; 4] =
+    [PeerAttribute::DbNamespace, PeerAttribute::DbName, PeerAttribute::DbSystemName, PeerAttribute::DbSystem];
 
 /// Statistics of the calls from one service to another.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Edge {
+pub(super) struct EdgeStats {
     pub(super) count: u64,
     pub(super) failed: u64,
     /// Durations as measured by the client.
-    pub(super) client: Durations,
+    pub(super) client: DurationHistogram,
     /// Durations as measured by the server.
-    pub(super) server: Durations,
+    pub(super) server: DurationHistogram,
 }
 
 /// The span at one end of a call.
 #[derive(Clone, Debug)]
-struct Half {
+struct EdgeEndpoint {
     service: Arc<str>,
-    span: Example,
+    span: ExemplarSpan,
     failed: bool,
     is_message: bool,
 }
 
-impl Half {
+impl EdgeEndpoint {
     /// Returns whether this span fetched the message that `callee` processes from a queue, instead of
     /// producing it.
-    fn fetches(&self, called: &Self) -> bool {
-        called.is_message && !self.is_message && self.service == called.service
+    fn is_fetch_for(&self, callee: &Self) -> bool {
+        callee.is_message && !self.is_message && self.service == callee.service
     }
 }
 
 /// A client or producer span that waits for its callees.
 #[derive(Clone, Debug)]
-struct Caller {
-    half: Half,
+struct CallerSpan {
+    endpoint: EdgeEndpoint,
     /// The `peer.service` attribute, if the span has one.
     peer: Option<Arc<str>>,
-    is_answered: bool,
+    is_paired: bool,
 }
 
 /// The spans that one caller has called, each with its span ID.
-type Called = SmallVec<[([u8; 8], Half); 1]>;
+type Callees = SmallVec<[([u8; 8], EdgeEndpoint); 1]>;
 
 /// The spans of one period that wait for their counterparts.
 #[derive(Debug, Default)]
-struct Waiting {
-    callers: HashMap<u128, Caller>,
+struct UnpairedSpans {
+    callers: HashMap<u128, CallerSpan>,
     /// Keyed by the caller's [`span_key`].
-    called: HashMap<u128, Called>,
+    callees: HashMap<u128, Callees>,
 }
 
 /// The edges of the current period, keyed by client, server and connection type, and the spans that wait to
 /// be paired.
 #[derive(Debug, Default)]
-pub(super) struct Edges {
-    edges: HashMap<Key, Edge>,
-    now: Waiting,
-    before: Waiting,
+pub(super) struct ServiceGraph {
+    edges: HashMap<LabelKey, EdgeStats>,
+    current: UnpairedSpans,
+    previous: UnpairedSpans,
     key: KeyBuffer,
 }
 
 /// Combines a trace ID and a span ID into one key.
-fn number(trace: &TraceId, span: [u8; 8]) -> u128 {
+fn span_key(trace: &TraceId, span: [u8; 8]) -> u128 {
     u128::from_le_bytes(trace.0)
         ^ u128::from(u64::from_le_bytes(span)).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
 }
 
-impl Edges {
+impl ServiceGraph {
     /// Adds a span. Only client, server, producer and consumer spans affect the graph.
     pub(super) fn add(
         &mut self,
         view: &SpanView<'_>,
-        span: &Span<'_>,
-        example: Example,
+        span: &SpanFields<'_>,
+        exemplar: ExemplarSpan,
         service: &Arc<str>,
-        bounds: &Bounds,
+        bounds: &BucketBounds,
     ) {
         if !(kind::SERVER..=kind::CONSUMER).contains(&span.kind) {
             return;
         }
-        let half = Half {
+        let endpoint = EdgeEndpoint {
             service: Arc::clone(service),
-            span: example,
-            failed: span.failed(),
+            span: exemplar,
+            failed: span.is_failed(),
             is_message: matches!(span.kind, kind::PRODUCER | kind::CONSUMER),
         };
         match span.kind {
-            kind::CLIENT | kind::PRODUCER => self.calls(view, span, half, bounds),
-            _ => self.is_called(view, span, half, bounds),
+            kind::CLIENT | kind::PRODUCER => self.add_caller(view, span, endpoint, bounds),
+            _ => self.add_callee(view, span, endpoint, bounds),
         }
     }
 
     /// Adds a receipt for a message that was consumed in another trace.
-    pub(super) fn add_receipt(&mut self, receipt: &Receipt<'_>, service: Arc<str>, bounds: &Bounds) {
-        let span = Example {
+    pub(super) fn add_receipt(
+        &mut self,
+        receipt: &SpanLinkReceipt<'_>,
+        service: Arc<str>,
+        bounds: &BucketBounds,
+    ) {
+        let span = ExemplarSpan {
             ns: receipt.end_ns.saturating_sub(receipt.start_ns),
             trace: receipt.trace_id,
-            at_ms: (receipt.end_ns / 1_000_000) as i64,
+            end_ms: (receipt.end_ns / 1_000_000) as i64,
             weight: receipt.weight,
         };
-        let half = Half { service, span, failed: receipt.failed, is_message: true };
-        let sender = number(&receipt.sender_trace, receipt.sender);
-        if !self.answers(sender, &half, bounds) {
-            self.wait(sender, receipt.span_id, half);
+        let endpoint = EdgeEndpoint { service, span, failed: receipt.failed, is_message: true };
+        let producer = span_key(&receipt.producer_trace_id, receipt.producer_span_id);
+        if !self.try_pair(producer, &endpoint, bounds) {
+            self.store_unpaired(producer, receipt.span_id, endpoint);
         }
     }
 
-    fn calls(&mut self, view: &SpanView<'_>, span: &Span<'_>, half: Half, bounds: &Bounds) {
-        let database = if half.is_message { None } else { first(span, &DATABASE_NAMES) };
+    fn add_caller(
+        &mut self,
+        view: &SpanView<'_>,
+        span: &SpanFields<'_>,
+        endpoint: EdgeEndpoint,
+        bounds: &BucketBounds,
+    ) {
+        let database = if endpoint.is_message { None } else { first_peer_attribute(span, &DATABASE_NAMES) };
         if let Some(name) = database {
-            let server = server_of(span).unwrap_or(name);
-            let (client, server) = (Arc::clone(&half.service), server.into_owned());
-            return self.count(&client, &server, DATABASE, Some(&half), Some(&half), bounds);
+            let server = database_server(span).unwrap_or(name);
+            let (client, server) = (Arc::clone(&endpoint.service), server.into_owned());
+            return self.record_edge(&client, &server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
         }
-        let id = number(&view.trace_id, view.span_id);
-        let mut called: SmallVec<[Half; 1]> = SmallVec::new();
+        let id = span_key(&view.trace_id, view.span_id);
+        let mut callees: SmallVec<[EdgeEndpoint; 1]> = SmallVec::new();
         let parent = span.parent.filter(|_| span.may_share_id);
-        let parent = parent.map(|parent| number(&view.trace_id, parent));
-        for of in [&mut self.now, &mut self.before] {
-            called.extend(of.called.remove(&id).into_iter().flatten().map(|(_, half)| half));
+        let parent = parent.map(|parent| span_key(&view.trace_id, parent));
+        for period in [&mut self.current, &mut self.previous] {
+            callees.extend(period.callees.remove(&id).into_iter().flatten().map(|(_, endpoint)| endpoint));
             // A caller and a callee that share a span ID also have the same parent.
-            if let Some(siblings) = parent.and_then(|parent| of.called.get_mut(&parent)) {
-                siblings.retain(|(id, half)| {
-                    let is_other_half = *id == view.span_id;
-                    called.extend(is_other_half.then(|| half.clone()));
-                    !is_other_half
+            if let Some(siblings) = parent.and_then(|parent| period.callees.get_mut(&parent)) {
+                siblings.retain(|(id, endpoint)| {
+                    let shares_id = *id == view.span_id;
+                    callees.extend(shares_id.then(|| endpoint.clone()));
+                    !shares_id
                 });
             }
         }
-        called.retain(|other| !half.fetches(other));
-        for other in &called {
-            self.pair(&half, other, bounds);
+        callees.retain(|callee| !endpoint.is_fetch_for(callee));
+        for callee in &callees {
+            self.record_pair(&endpoint, callee, bounds);
         }
         // Use only `peer.service`. With addresses, a server whose spans arrive late would appear as a
         // separate service.
-        if self.now.callers.len() < MAX_WAITING {
-            let peer = span.peer(Peer::Service).filter(|_| !half.is_message).map(|peer| Arc::from(&*peer));
-            self.now.callers.insert(id, Caller { half, peer, is_answered: !called.is_empty() });
+        if self.current.callers.len() < MAX_UNPAIRED_SPANS {
+            let peer = span
+                .peer(PeerAttribute::Service)
+                .filter(|_| !endpoint.is_message)
+                .map(|peer| Arc::from(&*peer));
+            self.current.callers.insert(id, CallerSpan { endpoint, peer, is_paired: !callees.is_empty() });
         }
     }
 
-    fn is_called(&mut self, view: &SpanView<'_>, span: &Span<'_>, half: Half, bounds: &Bounds) {
-        if half.is_message {
-            return self.takes(view, span, &half, bounds);
+    fn add_callee(
+        &mut self,
+        view: &SpanView<'_>,
+        span: &SpanFields<'_>,
+        endpoint: EdgeEndpoint,
+        bounds: &BucketBounds,
+    ) {
+        if endpoint.is_message {
+            return self.add_consumer(view, span, &endpoint, bounds);
         }
-        let parent = span.parent.map(|parent| number(&view.trace_id, parent));
-        let own = span.may_share_id.then(|| number(&view.trace_id, view.span_id));
-        if parent.into_iter().chain(own).any(|id| self.answers(id, &half, bounds)) {
+        let parent = span.parent.map(|parent| span_key(&view.trace_id, parent));
+        let shared_id = span.may_share_id.then(|| span_key(&view.trace_id, view.span_id));
+        if parent.into_iter().chain(shared_id).any(|id| self.try_pair(id, &endpoint, bounds)) {
             return;
         }
         match parent {
-            Some(parent) => self.wait(parent, view.span_id, half),
+            Some(parent) => self.store_unpaired(parent, view.span_id, endpoint),
             None => {
-                let client = span.peer(Peer::Service).unwrap_or(USER.into());
-                let server = Arc::clone(&half.service);
-                self.count(&client, &server, VIRTUAL, None, Some(&half), bounds);
+                let client = span.peer(PeerAttribute::Service).unwrap_or(USER.into());
+                let server = Arc::clone(&endpoint.service);
+                self.record_edge(&client, &server, VIRTUAL, None, Some(&endpoint), bounds);
             }
         }
     }
 
     /// Adds a consumer span. It may refer to its producers through links instead of its parent. Each message
     /// is counted.
-    fn takes(&mut self, view: &SpanView<'_>, span: &Span<'_>, half: &Half, bounds: &Bounds) {
+    fn add_consumer(
+        &mut self,
+        view: &SpanView<'_>,
+        span: &SpanFields<'_>,
+        endpoint: &EdgeEndpoint,
+        bounds: &BucketBounds,
+    ) {
         let linked = span.links().filter(|(trace, _)| *trace == view.trace_id.0).map(|(_, id)| id);
-        let mut senders: SmallVec<[[u8; 8]; 4]> = span.parent.into_iter().chain(linked).collect();
-        senders.sort_unstable();
+        let mut producers: SmallVec<[[u8; 8]; 4]> = span.parent.into_iter().chain(linked).collect();
+        producers.sort_unstable();
         // The parent may also be among the links.
-        senders.dedup();
-        let senders = senders.into_iter().map(|sender| number(&view.trace_id, sender));
-        let unknown: SmallVec<[u128; 4]> = senders.filter(|id| !self.answers(*id, half, bounds)).collect();
-        for sender in unknown {
-            self.wait(sender, view.span_id, half.clone());
+        producers.dedup();
+        let producers = producers.into_iter().map(|producer| span_key(&view.trace_id, producer));
+        let unknown: SmallVec<[u128; 4]> =
+            producers.filter(|id| !self.try_pair(*id, endpoint, bounds)).collect();
+        for producer in unknown {
+            self.store_unpaired(producer, view.span_id, endpoint.clone());
         }
     }
 
     /// Counts the call if its caller was already seen. Returns whether the caller was found.
-    fn answers(&mut self, caller: u128, called: &Half, bounds: &Bounds) -> bool {
-        let (now, before) = (&mut self.now.callers, &mut self.before.callers);
-        let Some(caller) = now.get_mut(&caller).or_else(|| before.get_mut(&caller)) else { return false };
-        if !caller.half.fetches(called) {
-            caller.is_answered = true;
-            let caller = caller.half.clone();
-            self.pair(&caller, called, bounds);
+    fn try_pair(&mut self, caller: u128, callee: &EdgeEndpoint, bounds: &BucketBounds) -> bool {
+        let (current, previous) = (&mut self.current.callers, &mut self.previous.callers);
+        let Some(caller) = current.get_mut(&caller).or_else(|| previous.get_mut(&caller)) else {
+            return false;
+        };
+        if !caller.endpoint.is_fetch_for(callee) {
+            caller.is_paired = true;
+            let caller = caller.endpoint.clone();
+            self.record_pair(&caller, callee, bounds);
         }
         true
     }
 
     /// Stores a callee until its caller arrives.
-    fn wait(&mut self, caller: u128, id: [u8; 8], called: Half) {
-        if self.now.called.len() < MAX_WAITING {
-            self.now.called.entry(caller).or_default().push((id, called));
+    fn store_unpaired(&mut self, caller: u128, id: [u8; 8], callee: EdgeEndpoint) {
+        if self.current.callees.len() < MAX_UNPAIRED_SPANS {
+            self.current.callees.entry(caller).or_default().push((id, callee));
         }
     }
 
-    fn pair(&mut self, caller: &Half, called: &Half, bounds: &Bounds) {
-        let is_message = caller.is_message || called.is_message;
+    fn record_pair(&mut self, caller: &EdgeEndpoint, callee: &EdgeEndpoint, bounds: &BucketBounds) {
+        let is_message = caller.is_message || callee.is_message;
         let connection = if is_message { MESSAGING } else { "" };
-        let (client, server) = (Arc::clone(&caller.service), Arc::clone(&called.service));
-        self.count(&client, &server, connection, Some(caller), Some(called), bounds);
+        let (client, server) = (Arc::clone(&caller.service), Arc::clone(&callee.service));
+        self.record_edge(&client, &server, connection, Some(caller), Some(callee), bounds);
     }
 
-    fn count(
+    fn record_edge(
         &mut self,
         client: &str,
         server: &str,
         connection: &str,
-        caller: Option<&Half>,
-        called: Option<&Half>,
-        bounds: &Bounds,
+        caller: Option<&EdgeEndpoint>,
+        callee: Option<&EdgeEndpoint>,
+        bounds: &BucketBounds,
     ) {
         let key = self.key.begin(client.as_bytes()).push(server.as_bytes()).push(connection.as_bytes()).key();
         let edge = match self.edges.get_mut(key) {
             Some(edge) => edge,
             None => self.edges.entry(key.into()).or_default(),
         };
-        let weight = weight(caller, called);
+        let weight = weight(caller, callee);
         edge.count = edge.count.saturating_add(weight);
-        if caller.into_iter().chain(called).any(|half| half.failed) {
+        if caller.into_iter().chain(callee).any(|endpoint| endpoint.failed) {
             edge.failed = edge.failed.saturating_add(weight);
         }
         if let Some(caller) = caller {
-            edge.client.add(Example { weight, ..caller.span }, bounds);
+            edge.client.add(ExemplarSpan { weight, ..caller.span }, bounds);
         }
-        if let Some(called) = called {
-            edge.server.add(Example { weight, ..called.span }, bounds);
+        if let Some(callee) = callee {
+            edge.server.add(ExemplarSpan { weight, ..callee.span }, bounds);
         }
     }
 
     /// Ends the current period and returns its edges.
-    pub(super) fn end(&mut self, bounds: &Bounds) -> HashMap<Key, Edge> {
-        let mut past = std::mem::replace(&mut self.before, std::mem::take(&mut self.now));
-        for (_, caller) in past.callers.drain().filter(|(_, caller)| !caller.is_answered) {
+    pub(super) fn end_period(&mut self, bounds: &BucketBounds) -> HashMap<LabelKey, EdgeStats> {
+        let mut expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
+        for (_, caller) in expired.callers.drain().filter(|(_, caller)| !caller.is_paired) {
             if let Some(peer) = &caller.peer {
-                let half = Some(&caller.half);
-                self.count(&caller.half.service, peer, VIRTUAL, half, half, bounds);
+                let endpoint = Some(&caller.endpoint);
+                self.record_edge(&caller.endpoint.service, peer, VIRTUAL, endpoint, endpoint, bounds);
             }
         }
-        past.called.clear();
+        expired.callees.clear();
         // Reuse the allocations, which are about the size that the next period needs.
-        self.now = past;
+        self.current = expired;
         std::mem::take(&mut self.edges)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        [&self.now, &self.before].iter().all(|of| of.callers.is_empty() && of.called.is_empty())
+        [&self.current, &self.previous]
+            .iter()
+            .all(|period| period.callers.is_empty() && period.callees.is_empty())
     }
 }
 
 /// Returns the number of calls that an observed call represents. Spans of one trace are sampled by the same
 /// randomness value, so the larger weight applies. Spans of two traces are sampled independently, so their
 /// weights are multiplied.
-fn weight(caller: Option<&Half>, called: Option<&Half>) -> u64 {
-    let [caller, called] = [caller.or(called), called.or(caller)].map(|half| half.map(|half| half.span));
-    match (caller, called) {
-        (Some(caller), Some(called)) if caller.trace != called.trace => {
-            caller.weight.saturating_mul(called.weight)
+fn weight(caller: Option<&EdgeEndpoint>, callee: Option<&EdgeEndpoint>) -> u64 {
+    let [caller, callee] =
+        [caller.or(callee), callee.or(caller)].map(|endpoint| endpoint.map(|endpoint| endpoint.span));
+    match (caller, callee) {
+        (Some(caller), Some(callee)) if caller.trace != callee.trace => {
+            caller.weight.saturating_mul(callee.weight)
         }
-        (Some(caller), Some(called)) => caller.weight.max(called.weight),
+        (Some(caller), Some(callee)) => caller.weight.max(callee.weight),
         _ => 1,
     }
 }
 
-fn first<'a>(span: &Span<'a>, names: &[Peer]) -> Option<Cow<'a, str>> {
+fn first_peer_attribute<'a>(span: &SpanFields<'a>, names: &[PeerAttribute]) -> Option<Cow<'a, str>> {
     names.iter().find_map(|name| span.peer(*name))
 }
 
 /// Returns the database server that a client span names.
-fn server_of<'a>(span: &Span<'a>) -> Option<Cow<'a, str>> {
-    first(span, &[Peer::Service, Peer::Server]).or_else(|| {
-        let address = span.peer(Peer::Address)?;
-        Some(match span.peer(Peer::Port) {
+fn database_server<'a>(span: &SpanFields<'a>) -> Option<Cow<'a, str>> {
+    first_peer_attribute(span, &[PeerAttribute::Service, PeerAttribute::ServerAddress]).or_else(|| {
+        let address = span.peer(PeerAttribute::Address)?;
+        Some(match span.peer(PeerAttribute::Port) {
             Some(port) => format!("{address}:{port}").into(),
             None => address,
         })

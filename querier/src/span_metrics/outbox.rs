@@ -8,54 +8,54 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use tricord_model::{BatchWriter, Parts, Seq, ShardId, Tenant};
-use tricord_routing::Sharder;
+use tricord_model::{BatchWriter, IdempotencyKeys, Seq, ShardId, Tenant};
+use tricord_routing::ShardResolver;
 
-use super::counter::{Calls, Counted};
-use super::edges::Edge;
-use super::labels::{Key, values};
-use super::series::{Names, OfParts, Set, Writer, describe};
+use super::counter::{CallStats, PeriodCounts};
+use super::edges::EdgeStats;
+use super::labels::{LabelKey, key_values};
+use super::series::{LabelSet, PartValues, SeriesNames, SeriesWriter, write_metadata};
 use super::settings::SpanMetricsConfig;
 
 /// Number of periods for which an idle series still gets samples, so that its rate is 0 instead of absent.
-const GOES_ON: u64 = 20;
+const IDLE_EMIT_PERIODS: u64 = 20;
 /// Number of periods without a span after which a label set no longer counts toward the limit.
-const FORGOTTEN: u64 = 240;
+const EVICT_AFTER_PERIODS: u64 = 240;
 
 /// One tenant's undelivered counts for one period of a source shard.
 #[derive(Debug)]
-pub(super) struct Unsent {
+pub(super) struct PendingPeriod {
     /// Unique ID of the period, which receivers use to discard duplicates.
     pub(super) hash: u64,
     pub(super) source: ShardId,
     /// The entry that ends the period.
     pub(super) end: Seq,
     pub(super) tenant: Tenant,
-    pub(super) counted: Counted,
+    pub(super) counts: PeriodCounts,
 }
 
 /// The destination shards of each part, by the part's index.
-type ShardsOf = BTreeMap<usize, BTreeSet<ShardId>>;
+type ShardsByPart = BTreeMap<usize, BTreeSet<ShardId>>;
 
 /// The batches to send for one tenant.
 #[derive(Debug)]
-pub(super) struct Message {
+pub(super) struct TenantMessage {
     pub(super) tenant: Tenant,
     /// A batch for each shard.
     pub(super) batches: Vec<(ShardId, Bytes)>,
     /// The destination shards of each included period, by its index in the outbox.
-    shards_of: ShardsOf,
+    shards_by_part: ShardsByPart,
     /// Number of included spans and calls that exceeded the label set limit.
     over_limit: u64,
 }
 
 /// The undelivered counts of all tenants.
 #[derive(Debug)]
-pub(super) struct Outbox {
-    names: Names,
+pub(super) struct PeriodOutbox {
+    names: SeriesNames,
     max_sets: usize,
-    pub(super) unsent: Vec<Unsent>,
-    known: BTreeMap<Tenant, Known>,
+    pub(super) pending: Vec<PendingPeriod>,
+    active: BTreeMap<Tenant, ActiveLabelSets>,
     period: u64,
     /// Number of delivered spans and calls that exceeded the label set limit.
     pub(super) over_limit: u64,
@@ -63,56 +63,56 @@ pub(super) struct Outbox {
 
 /// A tenant's active label sets, each with the last period in which it had a span.
 #[derive(Debug, Default)]
-struct Known {
-    calls: HashMap<Key, u64>,
-    edges: HashMap<Key, u64>,
+struct ActiveLabelSets {
+    calls: HashMap<LabelKey, u64>,
+    edges: HashMap<LabelKey, u64>,
 }
 
 /// Builds one batch for each destination shard.
-struct Batches<'a> {
-    sharder: Sharder,
-    parts: &'a Parts,
+struct ShardBatches<'a> {
+    sharder: ShardResolver,
+    parts: &'a IdempotencyKeys,
     by_shard: BTreeMap<ShardId, BatchWriter>,
-    shards_of: ShardsOf,
+    shards_by_part: ShardsByPart,
 }
 
-impl<'a> Batches<'a> {
-    fn new(sharder: Sharder, parts: &'a Parts) -> Self {
-        Self { sharder, parts, by_shard: BTreeMap::new(), shards_of: BTreeMap::new() }
+impl<'a> ShardBatches<'a> {
+    fn new(sharder: ShardResolver, parts: &'a IdempotencyKeys) -> Self {
+        Self { sharder, parts, by_shard: BTreeMap::new(), shards_by_part: BTreeMap::new() }
     }
 
     /// Returns the batch for the shard of a label set, and records that `parts` write to this shard.
-    fn of<T>(&mut self, set: &Set<'_>, parts: &OfParts<'_, T>) -> &mut BatchWriter {
+    fn batch_for<T>(&mut self, set: &LabelSet<'_>, parts: &PartValues<'_, T>) -> &mut BatchWriter {
         let pairs: Vec<(&str, &str)> = set.iter().map(|(name, value)| (*name, &**value)).collect();
         let shard = self.sharder.series(&pairs);
         for (part, _) in parts {
-            self.shards_of.entry(*part).or_default().insert(shard);
+            self.shards_by_part.entry(*part).or_default().insert(shard);
         }
         self.by_shard.entry(shard).or_insert_with(|| {
             let mut batch = BatchWriter::default();
-            batch.parts(self.parts);
+            batch.push_idempotency_keys(self.parts);
             batch
         })
     }
 
     /// Returns the finished batches, and the destination shards of each part by its index in the outbox.
-    fn finish(mut self, places: &[usize]) -> (Vec<(ShardId, Bytes)>, ShardsOf) {
+    fn finish(mut self, outbox_indexes: &[usize]) -> (Vec<(ShardId, Bytes)>, ShardsByPart) {
         // Metric metadata is not routed by shard, so any batch can carry it.
         if let Some(first) = self.by_shard.values_mut().next() {
-            describe(first);
+            write_metadata(first);
         }
         let batches = self.by_shard.into_iter().map(|(shard, batch)| (shard, batch.finish().into()));
-        let in_outbox = |(part, shards): (usize, _)| Some((*places.get(part)?, shards));
-        (batches.collect(), self.shards_of.into_iter().filter_map(in_outbox).collect())
+        let in_outbox = |(part, shards): (usize, _)| Some((*outbox_indexes.get(part)?, shards));
+        (batches.collect(), self.shards_by_part.into_iter().filter_map(in_outbox).collect())
     }
 }
 
 /// For each label set, the counts of the parts that contain it, with their part indexes.
-type Sets<'a, T> = BTreeMap<Cow<'a, [u8]>, Vec<(usize, &'a T)>>;
+type PartsByKey<'a, T> = BTreeMap<Cow<'a, [u8]>, Vec<(usize, &'a T)>>;
 
 /// The current period and the maximum number of label sets per tenant.
 #[derive(Clone, Copy)]
-struct Limits {
+struct LabelSetLimit {
     period: u64,
     max_sets: usize,
 }
@@ -120,45 +120,45 @@ struct Limits {
 /// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only, and
 /// the sum of their `count` is returned as the second value. If `idle_part` is set, it supplies zero counts
 /// for recently active label sets that have no new spans.
-fn collect<'a, T>(
-    parts: impl Iterator<Item = (usize, &'a HashMap<Key, T>)>,
-    known: &'a mut HashMap<Key, u64>,
-    limits: Limits,
+fn group_by_label_set<'a, T>(
+    parts: impl Iterator<Item = (usize, &'a HashMap<LabelKey, T>)>,
+    active: &'a mut HashMap<LabelKey, u64>,
+    limits: LabelSetLimit,
     count: fn(&T) -> u64,
-    nothing: Option<(usize, &'a T)>,
-) -> (Sets<'a, T>, u64) {
-    let (mut sets, mut over_limit) = (Sets::new(), 0);
-    for (part, counted) in parts {
-        for (key, one) in counted {
-            let is_known = known.get_mut(key).map(|last| *last = limits.period).is_some();
-            let has_room = !is_known && known.len() < limits.max_sets;
-            if has_room {
-                known.insert(key.clone(), limits.period);
+    idle_part: Option<(usize, &'a T)>,
+) -> (PartsByKey<'a, T>, u64) {
+    let (mut sets, mut over_limit) = (PartsByKey::new(), 0);
+    for (part, counts) in parts {
+        for (key, stats) in counts {
+            let is_active = active.get_mut(key).map(|last| *last = limits.period).is_some();
+            let has_capacity = !is_active && active.len() < limits.max_sets;
+            if has_capacity {
+                active.insert(key.clone(), limits.period);
             }
-            let key = if is_known || has_room {
+            let key = if is_active || has_capacity {
                 Cow::Borrowed(&**key)
             } else {
-                over_limit += count(one);
-                Cow::Owned(values(key).next().unwrap_or_default().as_bytes().to_vec())
+                over_limit += count(stats);
+                Cow::Owned(key_values(key).next().unwrap_or_default().as_bytes().to_vec())
             };
-            sets.entry(key).or_default().push((part, one));
+            sets.entry(key).or_default().push((part, stats));
         }
     }
-    if let Some(nothing) = nothing {
-        for (key, _) in known.iter().filter(|(_, last)| **last + GOES_ON > limits.period) {
-            sets.entry(Cow::Borrowed(key)).or_insert_with(|| vec![nothing]);
+    if let Some(idle_part) = idle_part {
+        for (key, _) in active.iter().filter(|(_, last)| **last + IDLE_EMIT_PERIODS > limits.period) {
+            sets.entry(Cow::Borrowed(key)).or_insert_with(|| vec![idle_part]);
         }
     }
     (sets, over_limit)
 }
 
-impl Outbox {
+impl PeriodOutbox {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
         Self {
-            names: Names::new(config),
+            names: SeriesNames::new(config),
             max_sets: config.max_label_sets,
-            unsent: Vec::new(),
-            known: BTreeMap::new(),
+            pending: Vec::new(),
+            active: BTreeMap::new(),
             period: 0,
             over_limit: 0,
         }
@@ -168,79 +168,96 @@ impl Outbox {
     pub(super) fn begin_period(&mut self) {
         self.period += 1;
         let period = self.period;
-        self.known.retain(|_, known| {
-            known.calls.retain(|_, last| *last + FORGOTTEN > period);
-            known.edges.retain(|_, last| *last + FORGOTTEN > period);
-            !(known.calls.is_empty() && known.edges.is_empty())
+        self.active.retain(|_, active| {
+            active.calls.retain(|_, last| *last + EVICT_AFTER_PERIODS > period);
+            active.edges.retain(|_, last| *last + EVICT_AFTER_PERIODS > period);
+            !(active.calls.is_empty() && active.edges.is_empty())
         });
     }
 
     /// Builds one message per tenant. If `idle_hash` is set, idle series get zero samples in a part with that
     /// hash, which must be unique for each call.
-    pub(super) fn messages(&mut self, shards: u32, over_ms: u64, nothing: Option<u64>) -> Vec<Message> {
-        let mut tenants: BTreeSet<Tenant> = self.unsent.iter().map(|one| one.tenant.clone()).collect();
-        if nothing.is_some() {
-            tenants.extend(self.known.keys().cloned());
+    pub(super) fn build_messages(
+        &mut self,
+        shards: u32,
+        interval_ms: u64,
+        idle_hash: Option<u64>,
+    ) -> Vec<TenantMessage> {
+        let mut tenants: BTreeSet<Tenant> = self.pending.iter().map(|period| period.tenant.clone()).collect();
+        if idle_hash.is_some() {
+            tenants.extend(self.active.keys().cloned());
         }
-        let messages = tenants.into_iter().map(|tenant| self.message(tenant, shards, over_ms, nothing));
+        let messages =
+            tenants.into_iter().map(|tenant| self.build_message(tenant, shards, interval_ms, idle_hash));
         messages.filter(|message| !message.batches.is_empty()).collect()
     }
 
-    fn message(&mut self, tenant: Tenant, shards: u32, over_ms: u64, nothing: Option<u64>) -> Message {
-        let (places, unsent): (Vec<usize>, Vec<&Unsent>) =
-            self.unsent.iter().enumerate().filter(|(_, one)| one.tenant == tenant).unzip();
-        let hashes = unsent.iter().map(|one| one.hash).chain(nothing).collect();
-        let parts = Parts { hashes, over_ms };
-        let known = self.known.entry(tenant.clone()).or_default();
-        let limits = Limits { period: self.period, max_sets: self.max_sets };
-        let (no_calls, no_edge) = (Calls::default(), Edge::default());
-        let (calls, many_calls) = collect(
-            unsent.iter().map(|one| &one.counted.calls).enumerate(),
-            &mut known.calls,
+    fn build_message(
+        &mut self,
+        tenant: Tenant,
+        shards: u32,
+        interval_ms: u64,
+        idle_hash: Option<u64>,
+    ) -> TenantMessage {
+        let (outbox_indexes, pending): (Vec<usize>, Vec<&PendingPeriod>) =
+            self.pending.iter().enumerate().filter(|(_, period)| period.tenant == tenant).unzip();
+        let hashes = pending.iter().map(|period| period.hash).chain(idle_hash).collect();
+        let parts = IdempotencyKeys { hashes, interval_ms };
+        let active = self.active.entry(tenant.clone()).or_default();
+        let limits = LabelSetLimit { period: self.period, max_sets: self.max_sets };
+        let (no_calls, no_edge) = (CallStats::default(), EdgeStats::default());
+        let (calls, overflow_calls) = group_by_label_set(
+            pending.iter().map(|period| &period.counts.calls).enumerate(),
+            &mut active.calls,
             limits,
             |calls| calls.durations.count,
-            nothing.map(|_| (unsent.len(), &no_calls)),
+            idle_hash.map(|_| (pending.len(), &no_calls)),
         );
-        let (edges, many_edges) = collect(
-            unsent.iter().map(|one| &one.counted.edges).enumerate(),
-            &mut known.edges,
+        let (edges, overflow_edges) = group_by_label_set(
+            pending.iter().map(|period| &period.counts.edges).enumerate(),
+            &mut active.edges,
             limits,
             |edge| edge.count,
-            nothing.map(|_| (unsent.len(), &no_edge)),
+            idle_hash.map(|_| (pending.len(), &no_edge)),
         );
-        let mut batches = Batches::new(Sharder::new(tenant.clone(), shards), &parts);
-        for (key, of) in &calls {
-            let set = self.names.of_calls(key);
-            Writer { names: &self.names, to: batches.of(&set, of) }.calls(&set, of);
+        let mut batches = ShardBatches::new(ShardResolver::new(tenant.clone(), shards), &parts);
+        for (key, part_values) in &calls {
+            let set = self.names.call_labels(key);
+            SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }
+                .write_calls(&set, part_values);
         }
-        for (key, of) in &edges {
-            let set = self.names.of_edge(key);
-            Writer { names: &self.names, to: batches.of(&set, of) }.edge(&set, of);
+        for (key, part_values) in &edges {
+            let set = self.names.edge_labels(key);
+            SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }
+                .write_edge(&set, part_values);
         }
-        let (batches, shards_of) = batches.finish(&places);
-        Message { tenant, batches, shards_of, over_limit: many_calls + many_edges }
+        let (batches, shards_by_part) = batches.finish(&outbox_indexes);
+        TenantMessage { tenant, batches, shards_by_part, over_limit: overflow_calls + overflow_edges }
     }
 
     /// Removes the periods that all their destination shards have accepted. Each message comes with the
     /// shards that failed. Returns the source shard and end entry of each removed period.
-    pub(super) fn arrived(&mut self, messages: &[(Message, BTreeSet<ShardId>)]) -> Vec<(ShardId, Seq)> {
-        let mut left = BTreeSet::new();
+    pub(super) fn remove_delivered(
+        &mut self,
+        messages: &[(TenantMessage, BTreeSet<ShardId>)],
+    ) -> Vec<(ShardId, Seq)> {
+        let mut undelivered = BTreeSet::new();
         for (message, failed) in messages {
-            let is_left = |(_, shards): &(&usize, &BTreeSet<ShardId>)| !shards.is_disjoint(failed);
+            let is_undelivered = |(_, shards): &(&usize, &BTreeSet<ShardId>)| !shards.is_disjoint(failed);
             if failed.is_empty() {
                 self.over_limit += message.over_limit;
             }
-            left.extend(message.shards_of.iter().filter(is_left).map(|(place, _)| *place));
+            undelivered.extend(message.shards_by_part.iter().filter(is_undelivered).map(|(index, _)| *index));
         }
-        let (mut place, mut arrived) = (0, Vec::new());
-        self.unsent.retain(|one| {
-            let is_left = left.contains(&place);
-            place += 1;
-            if !is_left {
-                arrived.push((one.source, one.end));
+        let (mut index, mut delivered) = (0, Vec::new());
+        self.pending.retain(|period| {
+            let is_undelivered = undelivered.contains(&index);
+            index += 1;
+            if !is_undelivered {
+                delivered.push((period.source, period.end));
             }
-            is_left
+            is_undelivered
         });
-        arrived
+        delivered
     }
 }

@@ -6,63 +6,65 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use tricord_model::TraceId;
 
-use super::durations::Example;
-use super::labels::Key;
+use super::durations::ExemplarSpan;
+use super::labels::LabelKey;
 
 /// Maximum number of waiting spans per period. Additional spans are counted without their root.
-const MAX_WAITING: usize = 1 << 20;
+const MAX_PENDING_SPANS: usize = 1 << 20;
 
 /// The service and the name of a trace's root span.
 #[derive(Clone, Debug)]
-pub(super) struct Root {
+pub(super) struct RootSpan {
     pub(super) service: Arc<str>,
-    pub(super) name: Key,
+    pub(super) name: LabelKey,
 }
 
 /// A span that waits for its root before it is counted.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    pub(super) key: Key,
-    pub(super) span: Example,
+pub(super) struct PendingSpan {
+    pub(super) key: LabelKey,
+    pub(super) span: ExemplarSpan,
     pub(super) bytes: u64,
 }
 
 /// The waiting spans and the root spans seen so far.
 #[derive(Debug, Default)]
-pub(super) struct Roots {
-    now: Vec<Waiting>,
-    before: Vec<Waiting>,
+pub(super) struct RootResolver {
+    current: Vec<PendingSpan>,
+    previous: Vec<PendingSpan>,
     /// The roots of the current period and the previous two.
-    known: [HashMap<TraceId, Root>; 3],
+    roots_by_period: [HashMap<TraceId, RootSpan>; 3],
 }
 
-impl Roots {
+impl RootResolver {
     /// Records the root span of a trace.
-    pub(super) fn insert(&mut self, trace: TraceId, root: Root) {
-        let [now, ..] = &mut self.known;
-        now.insert(trace, root);
+    pub(super) fn insert(&mut self, trace: TraceId, root: RootSpan) {
+        let [current, ..] = &mut self.roots_by_period;
+        current.insert(trace, root);
     }
 
     /// Queues a span to wait for its root. Returns the span if the queue is full.
-    pub(super) fn wait(&mut self, span: Waiting) -> Option<Waiting> {
-        if self.now.len() >= MAX_WAITING {
+    pub(super) fn defer(&mut self, span: PendingSpan) -> Option<PendingSpan> {
+        if self.current.len() >= MAX_PENDING_SPANS {
             return Some(span);
         }
-        self.now.push(span);
+        self.current.push(span);
         None
     }
 
     /// Ends the current period. Returns the spans of the previous period, each with its root if it is known.
-    pub(super) fn end(&mut self) -> Vec<(Waiting, Option<Root>)> {
-        let due = std::mem::replace(&mut self.before, std::mem::take(&mut self.now));
-        let find = |span: &Waiting| self.known.iter().find_map(|known| known.get(&span.span.trace)).cloned();
+    pub(super) fn end_period(&mut self) -> Vec<(PendingSpan, Option<RootSpan>)> {
+        let due = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
+        let find = |span: &PendingSpan| {
+            self.roots_by_period.iter().find_map(|roots| roots.get(&span.span.trace)).cloned()
+        };
         let due = due.into_iter().map(|span| (find(&span), span)).map(|(root, span)| (span, root)).collect();
-        self.known.rotate_right(1);
-        self.known[0].clear();
+        self.roots_by_period.rotate_right(1);
+        self.roots_by_period[0].clear();
         due
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.now.is_empty() && self.before.is_empty()
+        self.current.is_empty() && self.previous.is_empty()
     }
 }

@@ -59,7 +59,7 @@ impl Histograms {
 }
 
 /// Returns `count` bucket bounds that start at `from_ms` and double each time.
-fn doubling(from_ms: u64, count: u32) -> Vec<HumanDuration> {
+fn exponential_buckets(from_ms: u64, count: u32) -> Vec<HumanDuration> {
     (0..count).map(|step| HumanDuration::from_millis(from_ms << step)).collect()
 }
 
@@ -69,8 +69,8 @@ impl Default for SpanMetricsConfig {
             enabled: true,
             interval: HumanDuration::from_secs(15),
             histograms: Histograms::Classic,
-            buckets: doubling(2, 14),
-            graph_buckets: doubling(100, 8),
+            buckets: exponential_buckets(2, 14),
+            graph_buckets: exponential_buckets(100, 8),
             dimensions: Vec::new(),
             by_trace_root: false,
             max_label_sets: 5000,
@@ -84,20 +84,25 @@ impl SpanMetricsConfig {
     /// # Errors
     /// Returns [`Error::Config`] with the name of the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
-        let wrong = |why: String| Err(Error::Config(format!("span_metrics.{why}")));
+        let invalid = |reason: String| Err(Error::Config(format!("span_metrics.{reason}")));
         if self.interval.is_zero() {
-            return wrong(
-                "interval: 0 would write without a pause; enabled: false turns them off".to_owned(),
+            return invalid(
+                "interval: must be greater than 0; set enabled: false to disable span metrics".to_owned(),
             );
         }
         for (name, bounds) in [("buckets", &self.buckets), ("graph_buckets", &self.graph_buckets)] {
-            let ascend = bounds.iter().zip(bounds.iter().skip(1)).all(|(one, next)| one < next);
-            if !ascend || bounds.first().is_some_and(|first| first.is_zero()) || bounds.len() > MAX_BUCKETS {
-                return wrong(format!("{name}: give at most {MAX_BUCKETS} durations above 0 that ascend"));
+            let is_ascending = bounds.iter().zip(bounds.iter().skip(1)).all(|(bound, next)| bound < next);
+            if !is_ascending
+                || bounds.first().is_some_and(|first| first.is_zero())
+                || bounds.len() > MAX_BUCKETS
+            {
+                return invalid(format!(
+                    "{name}: must be at most {MAX_BUCKETS} positive durations in ascending order"
+                ));
             }
         }
-        if let Some(taken) = self.dimensions.iter().find(|name| super::labels::is_taken(name)) {
-            return wrong(format!("dimensions: {taken:?} is a label already, or not a name"));
+        if let Some(reserved) = self.dimensions.iter().find(|name| super::labels::is_reserved(name)) {
+            return invalid(format!("dimensions: {reserved:?} is empty or collides with a built-in label"));
         }
         Ok(())
     }

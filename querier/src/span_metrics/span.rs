@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use tricord_model::protobuf::{Fields, Wire, attribute_text, messages, value_text};
+use tricord_model::protobuf::{ProtoFields, WireValue, attribute_text, messages, value_text};
 use tricord_model::{TraceId, span_weight};
 
 /// The values of `opentelemetry.proto.trace.v1.Span.SpanKind`.
@@ -15,39 +15,39 @@ pub(super) mod kind {
 }
 
 /// The value of `STATUS_CODE_ERROR`.
-const ERROR: u8 = 2;
+const STATUS_ERROR: u8 = 2;
 /// Protobuf field numbers of a resource's attributes, and of a span's attributes and links.
-const OF_RESOURCE: u32 = 1;
-const OF_SPAN: u32 = 9;
+const RESOURCE_ATTRIBUTES: u32 = 1;
+const SPAN_ATTRIBUTES: u32 = 9;
 const LINKS: u32 = 13;
 
 /// Attributes that identify the other end of a call. They are extracted during parsing because most call
 /// spans need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Peer {
+pub(super) enum PeerAttribute {
     Service,
-    Server,
+    ServerAddress,
     Address,
     Port,
-    Namespace,
-    Name,
-    SystemName,
-    System,
+    DbNamespace,
+    DbName,
+    DbSystemName,
+    DbSystem,
 }
 
-const PEERS: usize = Peer::System as usize + 1;
+const PEER_ATTRIBUTE_COUNT: usize = PeerAttribute::DbSystem as usize + 1;
 
-impl Peer {
-    fn of(key: &[u8]) -> Option<Self> {
+impl PeerAttribute {
+    fn from_key(key: &[u8]) -> Option<Self> {
         Some(match key {
             b"peer.service" => Self::Service,
-            b"server.address" => Self::Server,
+            b"server.address" => Self::ServerAddress,
             b"network.peer.address" => Self::Address,
             b"network.peer.port" => Self::Port,
-            b"db.namespace" => Self::Namespace,
-            b"db.name" => Self::Name,
-            b"db.system.name" => Self::SystemName,
-            b"db.system" => Self::System,
+            b"db.namespace" => Self::DbNamespace,
+            b"db.name" => Self::DbName,
+            b"db.system.name" => Self::DbSystemName,
+            b"db.system" => Self::DbSystem,
             _ => return None,
         })
     }
@@ -55,34 +55,34 @@ impl Peer {
 
 /// The fields of an encoded span that span metrics use.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Span<'a> {
+pub(super) struct SpanFields<'a> {
     pub(super) name: &'a [u8],
     pub(super) kind: u8,
     pub(super) status: u8,
     pub(super) parent: Option<[u8; 8]>,
-    state: &'a [u8],
+    trace_state: &'a [u8],
     message: &'a [u8],
     /// The encoded `KeyValue` of each [`PeerAttribute`].
-    peers: [Option<&'a [u8]>; PEERS],
+    peers: [Option<&'a [u8]>; PEER_ATTRIBUTE_COUNT],
     has_links: bool,
     /// Whether the span may share its ID with the other end of its call, as Zipkin's spans do. Such spans are
     /// recognized by their `network.local.address` attribute.
     pub(super) may_share_id: bool,
 }
 
-impl<'a> Span<'a> {
-    pub(super) fn read(message: &'a [u8]) -> Self {
+impl<'a> SpanFields<'a> {
+    pub(super) fn parse(message: &'a [u8]) -> Self {
         let mut span = Self { message, ..Self::default() };
-        for (number, field) in Fields(message) {
+        for (number, field) in ProtoFields(message) {
             match number {
-                3 => span.state = field.bytes(),
-                4 => span.parent = id(field.bytes()),
+                3 => span.trace_state = field.bytes(),
+                4 => span.parent = parse_span_id(field.bytes()),
                 5 => span.name = field.bytes(),
                 // Internal spans have no peer.
-                OF_SPAN if span.kind != kind::INTERNAL => {
+                SPAN_ATTRIBUTES if span.kind != kind::INTERNAL => {
                     let pair = field.bytes();
-                    let Some((1, Wire::Bytes(key))) = Fields(pair).next() else { continue };
-                    match Peer::of(key) {
+                    let Some((1, WireValue::Bytes(key))) = ProtoFields(pair).next() else { continue };
+                    match PeerAttribute::from_key(key) {
                         Some(peer) => span.peers[peer as usize] = Some(pair),
                         None => span.may_share_id |= key == b"network.local.address",
                     }
@@ -90,7 +90,7 @@ impl<'a> Span<'a> {
                 LINKS => span.has_links = true,
                 6 => span.kind = field.number().min(u64::from(u8::MAX / 2)) as u8,
                 15 => {
-                    let status = Fields(field.bytes()).filter(|(number, _)| *number == 3).last();
+                    let status = ProtoFields(field.bytes()).filter(|(number, _)| *number == 3).last();
                     span.status =
                         status.map_or(0, |(_, code)| code.number().min(u64::from(u8::MAX / 2)) as u8);
                 }
@@ -100,43 +100,43 @@ impl<'a> Span<'a> {
         span
     }
 
-    pub(super) fn failed(&self) -> bool {
-        self.status == ERROR
+    pub(super) fn is_failed(&self) -> bool {
+        self.status == STATUS_ERROR
     }
 
     /// Returns the number of spans that this span represents after head sampling.
     pub(super) fn weight(&self, trace: &TraceId) -> u64 {
-        if self.state.is_empty() {
+        if self.trace_state.is_empty() {
             return 1;
         }
-        span_weight(trace, std::str::from_utf8(self.state).unwrap_or_default())
+        span_weight(trace, std::str::from_utf8(self.trace_state).unwrap_or_default())
     }
 
     /// Returns an attribute as a string, or `None` if it is missing or empty.
     pub(super) fn attribute(&self, key: &str) -> Option<Cow<'a, str>> {
-        attribute_text(self.message, OF_SPAN, key)
+        attribute_text(self.message, SPAN_ATTRIBUTES, key)
     }
 
     /// Returns the value of a peer attribute.
-    pub(super) fn peer(&self, by: Peer) -> Option<Cow<'a, str>> {
-        value_text(self.peers.get(by as usize).copied().flatten()?)
+    pub(super) fn peer(&self, attribute: PeerAttribute) -> Option<Cow<'a, str>> {
+        value_text(self.peers.get(attribute as usize).copied().flatten()?)
     }
 
     /// Returns the trace ID and span ID of each link.
     pub(super) fn links(&self) -> impl Iterator<Item = (&'a [u8], [u8; 8])> + use<'a> {
         let message = if self.has_links { self.message } else { &[] };
         messages(message, LINKS).filter_map(|link| {
-            let of = |number| messages(link, number).last().unwrap_or_default();
-            Some((of(1), id(of(2))?))
+            let field = |number| messages(link, number).last().unwrap_or_default();
+            Some((field(1), parse_span_id(field(2))?))
         })
     }
 }
 
-fn id(bytes: &[u8]) -> Option<[u8; 8]> {
+fn parse_span_id(bytes: &[u8]) -> Option<[u8; 8]> {
     <[u8; 8]>::try_from(bytes).ok().filter(|id| *id != [0; 8])
 }
 
 /// Returns a resource attribute as a string.
-pub(super) fn of_resource<'a>(resource: &'a [u8], key: &str) -> Option<Cow<'a, str>> {
-    attribute_text(resource, OF_RESOURCE, key)
+pub(super) fn resource_attribute<'a>(resource: &'a [u8], key: &str) -> Option<Cow<'a, str>> {
+    attribute_text(resource, RESOURCE_ATTRIBUTES, key)
 }

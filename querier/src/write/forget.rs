@@ -9,47 +9,47 @@ use std::time::Duration;
 use tricord_model::Tenant;
 use tricord_runtime::{Shutdown, now_ms};
 
-use super::{Request, Started, WakeLog, Writer};
+use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
 
 /// Interval between checks for idle series. The store identifies new ones every few seconds.
-const EVERY: Duration = Duration::from_secs(2);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of eviction entries per shard in one pass. Each entry evicts about a thousand series.
-const MOST_TOGETHER: usize = 64;
+const MAX_ENTRIES_PER_PASS: usize = 64;
 
-impl Writer {
+impl ShardWriter {
     /// Evicts idle series from the shards for which this node is primary, until shutdown.
-    pub(crate) async fn keep_forgetting(&self, shutdown: Shutdown) {
+    pub(crate) async fn run_idle_eviction(&self, shutdown: Shutdown) {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(EVICTION_INTERVAL) => {}
             }
             if !self.replicas.store.is_replayed() {
                 continue;
             }
             // Skip this pass at the concurrency limit, because the writes in flight carry evictions
             // themselves.
-            let Ok(job) = self.admit(Tenant::own(), 0) else { continue };
-            self.pool.run(move || job.forget_idle()).await;
+            let Ok(job) = self.admit(Tenant::self_monitoring(), 0) else { continue };
+            self.pool.run(move || job.evict_idle()).await;
         }
     }
 }
 
-impl Request {
-    fn forget_idle(&self) {
-        let _wake = WakeLog(&self.replicas.store);
-        for handle in self.replicas.all() {
-            self.forget_idle_of(&handle);
+impl WriteJob {
+    fn evict_idle(&self) {
+        let _wake = WalWakeGuard(&self.replicas.store);
+        for handle in self.replicas.handles() {
+            self.evict_idle_in_shard(&handle);
         }
     }
 
-    fn forget_idle_of(&self, handle: &Arc<ReplicaHandle>) {
-        let epoch = handle.peek(|machine| machine.view().epoch);
-        for _ in 0..MOST_TOGETHER {
-            let validate = || self.replicas.store.validate_idle(handle.id, now_ms());
+    fn evict_idle_in_shard(&self, handle: &Arc<ReplicaHandle>) {
+        let epoch = handle.inspect_machine(|machine| machine.view().epoch);
+        for _ in 0..MAX_ENTRIES_PER_PASS {
+            let validate = || self.replicas.store.validate_eviction(handle.id, now_ms());
             // Stop if nothing is left to evict, or if another replica is the primary.
-            if !matches!(self.append(handle, epoch, validate), Ok(Started::Appended(_))) {
+            if !matches!(self.append(handle, epoch, validate), Ok(AppendOutcome::Appended(_))) {
                 return;
             }
         }

@@ -5,34 +5,34 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tricord_model::{Seq, Tenant};
 
-use super::{Request, Started, WakeLog, Writer};
+use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
 
-impl Writer {
+impl ShardWriter {
     /// Ends the current period of each shard and waits for the acknowledgements. Each shard comes with the
     /// end of its last delivered period. If an append fails, that shard's period continues.
     pub(crate) async fn end_span_periods(&self, shards: Vec<(Arc<ReplicaHandle>, Seq)>) {
         if shards.is_empty() {
             return;
         }
-        let Ok(job) = self.admit(Tenant::own(), 0) else { return };
-        let started = self.pool.run(move || job.end_span_periods(&shards)).await;
-        let deadline = Instant::now() + self.limit;
-        for part in started {
-            if let Err(error) = self.finish(part, deadline).await {
-                tracing::debug!(%error, "a period of counting spans goes on");
+        let Ok(job) = self.admit(Tenant::self_monitoring(), 0) else { return };
+        let outcomes = self.pool.run(move || job.end_span_periods(&shards)).await;
+        let deadline = Instant::now() + self.write_timeout;
+        for outcome in outcomes {
+            if let Err(error) = self.wait_for_ack(outcome, deadline).await {
+                tracing::debug!(%error, "cannot end the span metrics period; extending it");
             }
         }
     }
 }
 
-impl Request {
-    fn end_span_periods(&self, shards: &[(Arc<ReplicaHandle>, Seq)]) -> Vec<Started> {
-        let _wake = WakeLog(&self.replicas.store);
-        let end = |(handle, sent): &(Arc<ReplicaHandle>, Seq)| {
-            let epoch = handle.peek(|machine| machine.view().epoch);
-            let validate = || Ok(self.replicas.store.span_period_end(*sent));
-            self.append(handle, epoch, validate).unwrap_or_else(Started::Failed)
+impl WriteJob {
+    fn end_span_periods(&self, shards: &[(Arc<ReplicaHandle>, Seq)]) -> Vec<AppendOutcome> {
+        let _wake = WalWakeGuard(&self.replicas.store);
+        let end = |(handle, delivered_seq): &(Arc<ReplicaHandle>, Seq)| {
+            let epoch = handle.inspect_machine(|machine| machine.view().epoch);
+            let validate = || Ok(self.replicas.store.span_period_end_entry(*delivered_seq));
+            self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
         };
         shards.iter().map(end).collect()
     }

@@ -20,12 +20,15 @@ use tricord_model::codec::Reader;
 use crate::Error;
 
 /// The zstd level of frames, which are written once and read often.
-pub(crate) const LEVEL: i32 = 3;
+pub(crate) const ZSTD_LEVEL: i32 = 3;
 
 /// Consumes the version byte. Fails unless it equals `version`.
 pub(crate) fn check_version(input: &mut Reader<'_>, version: u8) -> Result<(), Error> {
     if input.u8()? == version {
         return Ok(());
     }
-    Err(Error::corrupt("a block of logs has an unknown version: it may be of a newer build"))
+    Err(Error::corrupt(
+        "log or span block has an unknown format version; it may have been written by a newer Tricord \
+         version",
+    ))
 }

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use tricord_model::{Epoch, Retention, Seq, ShardId};
+use tricord_model::{Epoch, RetentionPolicy, Seq, ShardId};
 
-use crate::signal::{Records, Signal};
+use crate::signal::{RecordCounts, Signal};
 
 /// Determines when the WAL is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct StoreConfig {
     /// The data directory, which is created if it does not exist.
     pub dir: PathBuf,
     /// The retention settings for each tenant's data.
-    pub retention: Retention,
+    pub retention: RetentionPolicy,
     /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
     /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
@@ -33,13 +33,13 @@ pub struct StoreConfig {
     pub window_ms: i64,
     /// The size of a compacted window at each level, as a number of windows. Compacted windows are aligned to
     /// their size. An empty list disables compaction.
-    pub merge_windows: Vec<u16>,
+    pub compaction_windows: Vec<u16>,
     /// How far in the future a sample's timestamp may be, in milliseconds.
-    pub future_ms: i64,
+    pub max_future_ms: i64,
     /// The size in bytes at which a new WAL segment is started.
     pub segment_bytes: u64,
     /// The maximum number of fully flushed WAL segments to retain for lagging replicas.
-    pub keep_segments: usize,
+    pub max_retained_segments: usize,
     /// The size of RocksDB's block cache, in bytes.
     pub block_cache_bytes: usize,
     /// The size of the read cache, in bytes. It is separate from the block cache.
@@ -57,15 +57,15 @@ impl StoreConfig {
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
-            retention: Retention::keeping(Some(30 * 86_400_000)),
+            retention: RetentionPolicy::with_period_ms(Some(30 * 86_400_000)),
             fsync: FsyncMode::Always,
             memory_limit_bytes: 2 << 30,
             window_ms: 30 * 60_000,
             // Six hours covers the range of most dashboard panels, and one day limits a month to 30 windows.
-            merge_windows: vec![12, 48],
-            future_ms: 10 * 60_000,
+            compaction_windows: vec![12, 48],
+            max_future_ms: 10 * 60_000,
             segment_bytes: 64 << 20,
-            keep_segments: 8,
+            max_retained_segments: 8,
             block_cache_bytes: 256 << 20,
             read_cache_bytes: 64 << 20,
             hash_seed: 0,
@@ -76,7 +76,7 @@ impl StoreConfig {
 
 /// One entry of a shard's WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct WalEntry {
     /// The shard that the entry belongs to.
     pub shard: ShardId,
     /// The entry's sequence number within the shard.
@@ -89,7 +89,7 @@ pub struct Entry {
 
 /// A position in a shard's WAL. Both fields are zero before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Position {
+pub struct WalPosition {
     /// The entry's sequence number.
     pub seq: Seq,
     /// The epoch in which the entry was written.
@@ -98,18 +98,18 @@ pub struct Position {
 
 /// The result of validating a batch on the primary.
 #[derive(Clone, Debug, Default)]
-pub struct Validated {
+pub struct ValidatedBatch {
     /// The payload of the WAL entry. The caller must append it unless `is_empty` is set.
     pub payload: Bytes,
     /// Whether nothing was accepted, in which case there is nothing to append.
     pub is_empty: bool,
     /// The numbers of accepted and rejected items.
-    pub counts: Counts,
+    pub counts: WriteCounts,
 }
 
 /// The numbers of accepted and rejected items in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct WriteCounts {
     /// Float samples accepted.
     pub samples: u64,
     /// Native histograms accepted.
@@ -133,25 +133,25 @@ pub struct Counts {
     /// Human-readable reasons for the first rejections.
     pub reasons: Vec<String>,
     /// For each rejected sample, the index of its series in the batch.
-    pub refused_series: Vec<u32>,
+    pub rejected_series_indexes: Vec<u32>,
     /// The range of accepted log timestamps in milliseconds, if the batch has log records.
-    pub accepted_logs: Option<RangeInclusive<i64>>,
+    pub accepted_log_range_ms: Option<RangeInclusive<i64>>,
     /// The tenant's active series in the shard after this batch.
     pub series: u64,
     /// The number of rejected samples whose series would have exceeded the series limit.
-    pub over_series: u64,
+    pub over_series_limit: u64,
 }
 
 /// A tenant's quota of active series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeriesRoom {
+pub struct SeriesQuota {
     /// The limit for the entire cluster.
     pub allowed: u64,
     /// The number of new series that the shard may still accept.
-    pub left: u64,
+    pub remaining: u64,
 }
 
-impl Counts {
+impl WriteCounts {
     /// Adds the span and log counts of `events`.
     pub(crate) fn add_events(&mut self, events: Self) {
         self.spans += events.spans;
@@ -160,13 +160,13 @@ impl Counts {
         self.rejected_spans += events.rejected_spans;
         self.rejected_logs += events.rejected_logs;
         self.reasons.extend(events.reasons);
-        self.accepted_logs = self.accepted_logs.take().or(events.accepted_logs);
+        self.accepted_log_range_ms = self.accepted_log_range_ms.take().or(events.accepted_log_range_ms);
     }
 }
 
 /// The progress of WAL replay in [`crate::Store::open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReplayProgress {
     /// WAL bytes read so far.
     pub done_bytes: u64,
     /// The total size of the WAL in bytes.
@@ -191,7 +191,7 @@ pub struct FlushReport {
 }
 
 impl FlushReport {
-    pub(crate) fn add(&mut self, records: Records) {
+    pub(crate) fn add(&mut self, records: RecordCounts) {
         self.samples += records[Signal::Metrics];
         self.spans += records[Signal::Traces];
         self.logs += records[Signal::Logs];
@@ -200,7 +200,7 @@ impl FlushReport {
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MergeReport {
+pub struct CompactionReport {
     /// Compacted windows written.
     pub windows: u64,
     /// Bytes of the files written.
@@ -209,14 +209,14 @@ pub struct MergeReport {
 
 /// The result of a tombstone cleanup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CleanReport {
+pub struct CleanupReport {
     /// Generations rewritten.
     pub windows: u64,
     /// Bytes of the files written.
     pub bytes: u64,
     /// Earlier deletes that are not yet applied on disk, because this node does not know whether their
     /// entries are committed.
-    pub left: u64,
+    pub pending_deletes: u64,
 }
 
 /// On-disk statistics of a retention class, summed over all shards.
@@ -237,7 +237,7 @@ pub struct ClassStats {
 }
 
 impl ClassStats {
-    pub(crate) fn add(&mut self, records: Records) {
+    pub(crate) fn add(&mut self, records: RecordCounts) {
         self.generations += 1;
         self.samples += records[Signal::Metrics];
         self.spans += records[Signal::Traces];
@@ -263,29 +263,29 @@ pub struct StoreStats {
     /// Log records appended to the head since startup.
     pub logs: u64,
     /// Entries appended to the WAL since startup.
-    pub log_entries: u64,
+    pub wal_entries: u64,
     /// WAL syncs since startup.
-    pub log_syncs: u64,
+    pub wal_syncs: u64,
     /// The size of the WAL on disk, in bytes.
-    pub log_bytes: u64,
+    pub wal_bytes: u64,
     /// WAL bytes that are retained only for lagging replicas.
-    pub log_kept_bytes: u64,
+    pub wal_retained_bytes: u64,
     /// Bytes of RocksDB files.
     pub disk_bytes: u64,
     /// Windows flushed since startup.
     pub flushed_windows: u64,
     /// Compacted windows written since startup.
-    pub merged_windows: u64,
+    pub compacted_windows: u64,
     /// Bytes written by compaction since startup.
-    pub merged_bytes: u64,
+    pub compacted_bytes: u64,
     /// Compactions that are due.
-    pub merges_waiting: u64,
+    pub pending_compactions: u64,
     /// Windows with corrupt or missing data, counted separately for each shard.
-    pub damaged_windows: u64,
+    pub corrupt_windows: u64,
     /// Shards that have corrupt windows or are entirely corrupt.
-    pub damaged_shards: u64,
+    pub corrupt_shards: u64,
     /// The number of times that corruption was detected since startup.
-    pub damage_found: u64,
+    pub corruptions_detected: u64,
     /// Tombstones that may still hide data on disk.
     pub tombstones: u64,
     /// Samples that deletes have removed from memory, or from disk during compaction or cleanup.

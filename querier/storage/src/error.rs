@@ -9,7 +9,8 @@ use tricord_wire::ErrorKind;
 pub enum Error {
     /// Unflushed data has reached the memory limit. Writes are rejected until a flush frees memory.
     #[error(
-        "{used} bytes of data not yet written out reach the limit of {limit}: retry later or raise the memory limit"
+        "unflushed data uses {used} bytes, which reaches the limit of {limit}; retry later or raise the \
+         memory limit"
     )]
     Overloaded {
         /// Bytes in use.
@@ -19,17 +20,19 @@ pub enum Error {
     },
     /// A query exceeds a read limit.
     #[error(
-        "the query reads more than {limit} {what}: narrow its selectors or its time range, or raise the proxy's max_{what}"
+        "the query reads more than {limit} {resource}; narrow its selectors or its time range, or raise \
+         the proxy's max_{resource}"
     )]
-    Limit {
+    QueryLimit {
         /// The limited resource, such as `samples` or `series`.
-        what: &'static str,
+        resource: &'static str,
         /// The maximum amount.
         limit: u64,
     },
     /// A shard has reached the limit on the number or size of deletes that are not yet applied on disk.
     #[error(
-        "shard {shard} has {deletes} deletes that are not carried out on disk: POST /api/v1/admin/tsdb/clean_tombstones first"
+        "shard {shard} has too many pending deletes ({deletes}); apply them first with POST \
+         /api/v1/admin/tsdb/clean_tombstones"
     )]
     TooManyDeletes {
         /// The shard.
@@ -39,8 +42,8 @@ pub enum Error {
     },
     /// A shard has reached the limit on the number or size of trace pins.
     #[error(
-        "shard {shard} has as many pins of traces as it may: each goes once its time was sampled. Pin more at once, by a \
-         query that finds all of them"
+        "shard {shard} has too many trace pins; a pin is removed after its time range has been sampled. \
+         To pin more traces, use one query that matches all of them"
     )]
     TooManyPins {
         /// The shard.
@@ -50,11 +53,11 @@ pub enum Error {
     #[error("shard {0} is not stored on this node")]
     UnknownShard(ShardId),
     /// A batch refers to an unknown series by its fingerprint, without labels.
-    #[error("shard {0} does not know a series by its fingerprint: send its labels")]
+    #[error("shard {0} received an unknown series fingerprint; resend the series with its labels")]
     UnknownSeries(ShardId),
     /// An entry's sequence number does not follow that of the last entry.
     #[error("entry {seq} of shard {shard} does not follow entry {last}")]
-    Gap {
+    SequenceGap {
         /// The shard.
         shard: ShardId,
         /// The sequence number of the rejected entry.
@@ -63,11 +66,11 @@ pub enum Error {
         last: Seq,
     },
     /// Stored data is corrupt.
-    #[error("stored data is damaged: {0}")]
+    #[error("stored data is corrupt: {0}")]
     Corrupt(String),
     /// A shard's data in a known time range is corrupt or missing.
-    #[error("shard {shard} is damaged from {from} to {until}: {why}")]
-    Damaged {
+    #[error("shard {shard} is corrupt from {from} to {until}: {reason}")]
+    CorruptRange {
         /// The shard.
         shard: ShardId,
         /// The start of the affected range, in human-readable form.
@@ -75,10 +78,12 @@ pub enum Error {
         /// The end of the affected range, in human-readable form.
         until: String,
         /// A description of the corruption.
-        why: String,
+        reason: String,
     },
     /// Data was removed during a read, because it expired or the shard's replica was replaced.
-    #[error("what shard {shard} had from {from} to {until} was removed while it was read: try again")]
+    #[error(
+        "the data of shard {shard} from {from} to {until} was removed while it was being read; try again"
+    )]
     Removed {
         /// The shard.
         shard: ShardId,
@@ -89,13 +94,14 @@ pub enum Error {
     },
     /// The data directory was written by a newer version of Tricord.
     #[error(
-        "the data directory has format {found}, this build knows formats up to {known}: use a newer build"
+        "the data directory has format {found}, but this version supports formats up to {supported}; \
+         upgrade Tricord"
     )]
     NewerFormat {
         /// The directory's format.
         found: u32,
         /// The newest format that this version supports.
-        known: u32,
+        supported: u32,
     },
     /// The caller passed an invalid argument.
     #[error("{0}")]
@@ -105,7 +111,7 @@ pub enum Error {
     Cancelled,
     /// The store is closed, or an earlier write failed. After a failed write, the state on disk is unknown,
     /// so all further writes are rejected.
-    #[error("storage takes no more writes: {0}")]
+    #[error("storage is no longer accepting writes: {0}")]
     Closed(String),
     /// An I/O operation failed.
     #[error("{0}")]
@@ -121,11 +127,13 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Overloaded { .. } => ErrorKind::Overloaded,
-            Self::Limit { .. } | Self::TooManyDeletes { .. } | Self::TooManyPins { .. } => ErrorKind::Limit,
+            Self::QueryLimit { .. } | Self::TooManyDeletes { .. } | Self::TooManyPins { .. } => {
+                ErrorKind::Limit
+            }
             Self::UnknownShard(_) => ErrorKind::NotServing,
             Self::UnknownSeries(_) => ErrorKind::UnknownSeries,
-            Self::Gap { .. } => ErrorKind::Conflict,
-            Self::Corrupt(_) | Self::Damaged { .. } => ErrorKind::Corrupt,
+            Self::SequenceGap { .. } => ErrorKind::Conflict,
+            Self::Corrupt(_) | Self::CorruptRange { .. } => ErrorKind::Corrupt,
             Self::Invalid(_) => ErrorKind::Invalid,
             Self::Cancelled => ErrorKind::Cancelled,
             Self::Closed(_) | Self::Removed { .. } => ErrorKind::Unavailable,
@@ -138,24 +146,24 @@ impl Error {
 
     /// Wraps an I/O error from an operation on `path`. `operation` is a verb such as `read`.
     #[must_use]
-    pub fn io(what: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
+    pub fn io(operation: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::StorageFull {
             return Self::Io(format!(
-                "the disk is full: cannot {what} {}: free space and restart",
+                "the disk is full: cannot {operation} {}; free up space and restart",
                 path.display()
             ));
         }
-        Self::Io(format!("cannot {what} {}: {error}", path.display()))
+        Self::Io(format!("cannot {operation} {}: {error}", path.display()))
     }
 
     /// Returns whether the error indicates corrupt data.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         self.kind() == ErrorKind::Corrupt
     }
 
-    pub(crate) fn corrupt(what: impl Into<String>) -> Self {
-        Self::Corrupt(what.into())
+    pub(crate) fn corrupt(reason: impl Into<String>) -> Self {
+        Self::Corrupt(reason.into())
     }
 }
 
@@ -167,10 +175,10 @@ impl From<CodecError> for Error {
 
 impl From<Error> for tricord_wire::Error {
     fn from(error: Error) -> Self {
-        let mut out = Self::new(error.kind(), error.to_string());
+        let mut wire_error = Self::new(error.kind(), error.to_string());
         if matches!(error, Error::Overloaded { .. }) {
-            out.retry_after = Some(std::time::Duration::from_secs(1));
+            wire_error.retry_after = Some(std::time::Duration::from_secs(1));
         }
-        out
+        wire_error
     }
 }

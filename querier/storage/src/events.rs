@@ -31,34 +31,34 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use filter::{Filter, Needle};
-pub use header::{Header, StreamRows};
-pub use heads::{Heads, Lengths};
-pub use lines::Lines;
-pub use minutes::{MINUTE_NS, Minutes};
-pub(crate) use pattern::{Patterns, pattern};
-pub use rows::each_row;
-pub(crate) use rows::text;
-pub use search::Search;
-pub(crate) use search::{Passes, Searcher};
-pub(crate) use short::{BlockShorts, Shorts};
-pub use writer::BlockWriter;
-pub(crate) use writer::MAX_BYTES;
+pub use filter::{BloomFilter, FilterProbe};
+pub use header::{BlockHeader, StreamSummary};
+pub use heads::{LineLengths, RowTimes};
+pub use lines::LineReader;
+pub use minutes::{MINUTE_NS, MinuteCounts};
+pub(crate) use pattern::{PatternCache, line_pattern};
+pub use rows::for_each_row;
+pub(crate) use rows::line_as_str;
+pub use search::LineFilters;
+pub(crate) use search::{BlockMatcher, MatchResult};
+pub(crate) use short::{BlockProjection, ProjectionCache};
+pub use writer::LogBlockWriter;
+pub(crate) use writer::MAX_BLOCK_BYTES;
 
 /// The name of the stream label or structured metadata that holds a record's level.
-pub const LEVEL_NAME: &str = tricord_model::logs::DETECTED_LEVEL;
+pub const LEVEL_LABEL: &str = tricord_model::logs::DETECTED_LEVEL;
 
 /// The encoded parts of a log block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Block {
+pub struct EncodedLogBlock {
     /// The input of [`BlockHeader::read`].
     pub header: Vec<u8>,
     /// The input of [`BloomFilter::read`].
     pub filter: Vec<u8>,
     /// The input of [`MinuteCounts::read`], or empty if the block has no such counts.
-    pub minutes: Vec<u8>,
+    pub minute_counts: Vec<u8>,
     /// The input of [`RowTimes::read`] and [`LineLengths::read`].
-    pub heads: Vec<u8>,
+    pub row_times: Vec<u8>,
     /// The input of [`LineReader::read`] and `MetadataReader::read`.
     pub texts: Vec<u8>,
 }

@@ -3,22 +3,22 @@
 use std::path::Path;
 
 use crate::recovery::guard;
-use crate::recovery::manifest_copy::ManifestCopy;
+use crate::recovery::manifest_copy::Ledger;
 use crate::{Error, StoreConfig, durable, wal};
 
 /// The format version that this release writes.
-pub(crate) const FORMAT: u32 = 6;
+pub(crate) const CURRENT_FORMAT: u32 = 6;
 /// The first format that supports log records.
 pub const LOGS_SINCE: u32 = 5;
 /// The first format that supports trace sampling entries.
-pub const SAMPLES_SINCE: u32 = 5;
+pub const TRACE_SAMPLING_SINCE: u32 = 5;
 /// The first format that stores spans in columns.
 pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
 /// The first format that supports dense columns in compacted windows.
-pub const DENSE_SINCE: u32 = 6;
+pub const DENSE_COLUMNS_SINCE: u32 = 6;
 /// The first format that has a ledger.
-pub(crate) const MANIFEST_COPY_SINCE: u32 = 3;
-const FILE: &str = "FORMAT";
+pub(crate) const LEDGER_SINCE: u32 = 3;
+const FILE_NAME: &str = "FORMAT";
 
 /// Returns a directory's format version and window length in milliseconds, or `None` if it has no `FORMAT`
 /// file.
@@ -26,11 +26,11 @@ const FILE: &str = "FORMAT";
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`] or [`Error::Io`].
 pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
-    let path = dir.join(FILE);
-    let damaged = || Error::corrupt(format!("{} does not say what format the directory has", path.display()));
+    let path = dir.join(FILE_NAME);
+    let corrupt = || Error::corrupt(format!("{} is not a valid format file", path.display()));
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Err(damaged()),
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Err(corrupt()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::io("read", &path, &error)),
     };
@@ -38,11 +38,11 @@ pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         value.and_then(|value| value.trim().parse::<i64>().ok())
     };
-    let found = u32::try_from(field("format").ok_or_else(damaged)?).map_err(|_| damaged())?;
-    if found > FORMAT {
-        return Err(Error::NewerFormat { found, known: FORMAT });
+    let version = u32::try_from(field("format").ok_or_else(corrupt)?).map_err(|_| corrupt())?;
+    if version > CURRENT_FORMAT {
+        return Err(Error::NewerFormat { found: version, supported: CURRENT_FORMAT });
     }
-    Ok(Some((found, field("window_ms").ok_or_else(damaged)?)))
+    Ok(Some((version, field("window_ms").ok_or_else(corrupt)?)))
 }
 
 /// Checks the directory's `FORMAT` file against `config`, or creates the file if the directory is new.
@@ -50,24 +50,24 @@ pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
 ///
 /// # Errors
 /// Same as [`read`], and [`Error::Invalid`] if the directory has a different window length.
-pub(crate) fn check(config: &StoreConfig) -> Result<u32, Error> {
-    let Some((found, window_ms)) = read(&config.dir)? else { return begin(config) };
+pub(crate) fn check_or_initialize(config: &StoreConfig) -> Result<u32, Error> {
+    let Some((version, window_ms)) = read(&config.dir)? else { return initialize(config) };
     if window_ms != config.window_ms {
         return Err(Error::Invalid(format!(
-            "{} was made with windows of {window_ms} ms; they cannot become {} ms",
+            "{} was created with windows of {window_ms} ms, which cannot be changed to {} ms",
             config.dir.display(),
             config.window_ms
         )));
     }
-    Ok(found)
+    Ok(version)
 }
 
 /// Upgrades an older directory to the current format. Older releases cannot open it afterward.
 ///
 /// # Errors
 /// [`Error::Io`] if the file cannot be written.
-pub(crate) fn raise(config: &StoreConfig, found: u32) -> Result<(), Error> {
-    if found < FORMAT { write(config) } else { Ok(()) }
+pub(crate) fn upgrade(config: &StoreConfig, version: u32) -> Result<(), Error> {
+    if version < CURRENT_FORMAT { write(config) } else { Ok(()) }
 }
 
 /// Returns whether the directory has never held a store: it has no database, no WAL, and no ledger that lists
@@ -76,43 +76,44 @@ fn is_new(dir: &Path) -> Result<bool, Error> {
     if guard::directory(dir).join("CURRENT").exists() {
         return Ok(false);
     }
-    let log = wal::directory(dir);
-    match std::fs::read_dir(&log) {
+    let wal_dir = wal::directory(dir);
+    match std::fs::read_dir(&wal_dir) {
         Ok(mut files) => {
             if files.next().is_some() {
                 return Ok(false);
             }
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(Error::io("list", &log, &error)),
+        Err(error) => return Err(Error::io("list", &wal_dir, &error)),
     }
-    match ManifestCopy::read(dir) {
-        Ok(manifest_copy) => Ok(manifest_copy.is_none_or(|manifest_copy| manifest_copy.shards.is_empty())),
+    match Ledger::read(dir) {
+        Ok(ledger) => Ok(ledger.is_none_or(|ledger| ledger.shards.is_empty())),
         // An interrupted first start leaves an intact ledger, so a corrupt ledger implies an earlier store.
-        Err(error) if error.is_damage() => Ok(false),
+        Err(error) if error.is_corruption() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
 /// Writes an empty ledger and the `FORMAT` file to a new directory. Fails if the directory already holds a
 /// store.
-fn begin(config: &StoreConfig) -> Result<u32, Error> {
+fn initialize(config: &StoreConfig) -> Result<u32, Error> {
     if !is_new(&config.dir)? {
         let window_ms = config.window_ms;
         return Err(Error::corrupt(format!(
-            "{} is missing, and there was a store: it has the lines format={FORMAT} and window_ms={window_ms}, unless \
-             another length of windows was set; restore it with whatever else is gone of the directory, or give this node \
-             a new data directory so that its shards are copied again",
-            config.dir.join(FILE).display()
+            "{} is missing from an existing store; it should contain the lines format={CURRENT_FORMAT} \
+             and window_ms={window_ms}, unless a different window length was configured; restore it \
+             along with any other missing files, or give this node a new data directory so that its \
+             shards are resynced",
+            config.dir.join(FILE_NAME).display()
         )));
     }
     // A directory without a database has no shards, so its ledger is empty.
-    ManifestCopy::default().write(&config.dir)?;
+    Ledger::default().write(&config.dir)?;
     write(config)?;
-    Ok(FORMAT)
+    Ok(CURRENT_FORMAT)
 }
 
 fn write(config: &StoreConfig) -> Result<(), Error> {
-    let text = format!("format={FORMAT}\nwindow_ms={}\n", config.window_ms);
-    durable::replace(&config.dir, FILE, text.as_bytes())
+    let text = format!("format={CURRENT_FORMAT}\nwindow_ms={}\n", config.window_ms);
+    durable::replace(&config.dir, FILE_NAME, text.as_bytes())
 }

@@ -3,7 +3,7 @@
 //! [`Store`] is the API. A write passes through four steps: the primary validates it, every replica appends
 //! it to the WAL and applies it to the head once it is durable, the entry is committed, and a flush writes
 //! its window to RocksDB as SST files. Compaction later combines finished windows into longer ones, and
-//! retention drops entire windows. A [`Reader`] gives one view of the head and the files.
+//! retention drops entire windows. A [`StoreReader`] gives one view of the head and the files.
 //!
 //! The crate is synchronous and thread-safe, and takes the current time as an argument. It does not decide
 //! which replica is the primary or when an entry is committed.
@@ -39,14 +39,14 @@ mod window;
 mod tests;
 
 pub use crate::config::{
-    ClassStats, CleanReport, Counts, Entry, FlushReport, FsyncMode, MergeReport, Position, Progress,
-    SeriesRoom, StoreConfig, StoreStats, Validated,
+    ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,
+    StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::Error;
-pub use crate::format::{DENSE_SINCE, LOGS_SINCE, SAMPLES_SINCE};
-pub use crate::reader::Reader;
+pub use crate::format::{DENSE_COLUMNS_SINCE, LOGS_SINCE, TRACE_SAMPLING_SINCE};
+pub use crate::reader::StoreReader;
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;
-pub use crate::recovery::check::{CheckProgress, CheckReport, Finding, Looked, check};
+pub use crate::recovery::check::{CheckFinding, CheckProgress, CheckReport, CheckStats, check};
 pub use crate::snapshot::send::SnapshotChunks;
 pub use crate::store::Store;

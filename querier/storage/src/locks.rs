@@ -19,9 +19,9 @@ impl MaintenanceLocks {
     }
 
     /// Prevents the removal of data that a snapshot reads until the pin is dropped.
-    pub(crate) fn pin(&self) -> Pin {
+    pub(crate) fn pin(&self) -> SnapshotPin {
         self.pins.fetch_add(1, Ordering::AcqRel);
-        Pin(Arc::clone(&self.pins))
+        SnapshotPin(Arc::clone(&self.pins))
     }
 
     /// Returns whether a snapshot is being read.
@@ -31,9 +31,9 @@ impl MaintenanceLocks {
 }
 
 /// Guard that keeps a snapshot's data from being removed. See [`MaintenanceLocks::pin`].
-pub(crate) struct Pin(Arc<AtomicUsize>);
+pub(crate) struct SnapshotPin(Arc<AtomicUsize>);
 
-impl Drop for Pin {
+impl Drop for SnapshotPin {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }

@@ -23,47 +23,49 @@ mod visit;
 use tricord_model::Tenant;
 
 use crate::Error;
-use crate::metrics::registry::Registry;
-use crate::recovery::check::{Looked, StoredTenant};
-use crate::signal::{Stored, Tables};
-use crate::window::compact::{Builder, ShardSources};
-use crate::window::flush::{Job, Names, Writer};
-pub(crate) use deletes::Deletes;
-pub use past::read_rule;
-pub use reader::{Alike, Beside, LogsNeedle, LogsQuery, LogsVisitor, StreamCounts, shard_of};
-pub(crate) use repeats::{Repeats, TenantRepeats};
-pub(crate) use table::Table;
+use crate::metrics::registry::SeriesRegistry;
+use crate::recovery::check::{CheckStats, StoredTenant};
+use crate::signal::{SignalStorage, SignalTables};
+use crate::window::compact::{CompactionWriter, ShardSources};
+use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+pub(crate) use deletes::LogDeleteFilter;
+pub use past::parse_retention_selector;
+pub use reader::{
+    LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts, shard_from_order,
+};
+pub(crate) use repeats::{DedupWindow, TenantDedupWindow};
+pub(crate) use table::LogTable;
 
 /// The storage operations for the logs signal.
-pub(crate) struct Logs;
+pub(crate) struct LogSignal;
 
-impl Stored for Logs {
-    fn records(&self) -> &'static str {
+impl SignalStorage for LogSignal {
+    fn record_noun(&self) -> &'static str {
         "log records"
     }
 
-    fn name(&self, tables: &Tables, registry: &Registry, names: &mut Names) {
-        for number in tables.logs.chunks.keys() {
-            names.tenants.extend(registry.tenant_name(*number).map(|name| (*number, name.clone())));
+    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames) {
+        for tenant_id in tables.logs.chunks.keys() {
+            names.tenants.extend(registry.tenant_name(*tenant_id).map(|name| (*tenant_id, name.clone())));
         }
     }
 
-    fn flush(&self, job: &Job, to: &mut Writer) -> Result<u64, Error> {
-        flush::flush(job, to)
+    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+        flush::flush(job, writer)
     }
 
-    fn merge(
+    fn compact(
         &self,
-        of: &ShardSources,
+        sources: &ShardSources,
         tenant: &Tenant,
-        to: &mut Builder<'_, '_>,
+        builder: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        to.logs(of, tenant).map(Some)
+        builder.compact_logs(sources, tenant).map(Some)
     }
 
-    fn check(&self, of: &StoredTenant<'_>, looked: &mut Looked) -> Result<u64, Error> {
-        let count = check::blocks(of)?;
-        looked.logs += count;
+    fn check(&self, stored: &StoredTenant<'_>, counts: &mut CheckStats) -> Result<u64, Error> {
+        let count = check::check_blocks(stored)?;
+        counts.logs += count;
         Ok(count)
     }
 }

@@ -1,21 +1,21 @@
 //! Entry points for background maintenance: the periodic round, compaction and purging.
 
-use crate::config::{CleanReport, FlushReport, MergeReport};
+use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
-use crate::shard::idle::Idle;
+use crate::shard::idle::IdleThresholds;
 use crate::store::Store;
 use crate::store_core::StoreCore;
-use crate::window::compact::Pace;
-use crate::window::flush::policy::HIGH_PERCENT;
+use crate::window::compact::ThrottleFn;
+use crate::window::flush::policy::HIGH_WATERMARK_PERCENT;
 use crate::window::retention::apply_retention;
 
 /// Interval between scans of a shard for idle series.
-const LOOK_FOR_IDLE_MS: i64 = 10_000;
+const IDLE_SCAN_INTERVAL_MS: i64 = 10_000;
 /// Under memory pressure, a series is idle after this time without writes. It exceeds most scrape intervals.
-const SHORT_IDLE_MS: i64 = 2 * 60_000;
+const LOW_MEMORY_IDLE_TIMEOUT_MS: i64 = 2 * 60_000;
 /// A client that has sent nothing for this long is assumed not to be backfilling old data.
-const QUIET_MS: i64 = 15_000;
+const BACKFILL_QUIET_PERIOD_MS: i64 = 15_000;
 
 impl Store {
     /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
@@ -27,15 +27,15 @@ impl Store {
         let core = &self.core;
         apply_retention(core, &self.ledger, now_ms)?;
         // Continue after a failed spill, because the following steps free space on a full disk.
-        let spilled = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
+        let spill_result = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
         let report = self.flusher.flush_due(now_ms)?;
         self.flusher.trim_wal()?;
         self.compactor.remove_obsolete()?;
         retire_tombstones(core, now_ms)?;
-        find_idle(core, now_ms);
+        find_idle_series(core, now_ms);
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();
-        spilled.map(|()| report)
+        spill_result.map(|()| report)
     }
 
     /// Runs the compactions that are due, oldest first. If `forced`, compacts everything possible and flushes
@@ -44,7 +44,7 @@ impl Store {
     /// # Errors
     /// [`Error::Cancelled`] if `pace` returns `false`; [`Error`] on corruption or I/O failure. Finished
     /// compactions are kept and no data is lost.
-    pub fn merge(&self, now_ms: i64, forced: bool, pace: Pace<'_>) -> Result<MergeReport, Error> {
+    pub fn merge(&self, now_ms: i64, forced: bool, pace: ThrottleFn<'_>) -> Result<CompactionReport, Error> {
         self.compactor.compact(now_ms, forced, pace)
     }
 
@@ -53,7 +53,7 @@ impl Store {
     ///
     /// # Errors
     /// Same as [`Store::merge`].
-    pub fn clean(&self, now_ms: i64, pace: Pace<'_>) -> Result<CleanReport, Error> {
+    pub fn clean(&self, now_ms: i64, pace: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
         self.compactor.purge(now_ms, pace)
     }
 }
@@ -61,22 +61,30 @@ impl Store {
 /// Finds flushed series without recent writes, for the primary to evict. A series is also idle if the shard's
 /// data has advanced by the idle period, so that series do not accumulate during a backfill. Under memory
 /// pressure, the period without writes is shorter.
-fn find_idle(core: &StoreCore, now_ms: i64) {
+fn find_idle_series(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
-    let is_short = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_PERCENT;
-    let used_before_ms = now_ms.saturating_sub(if is_short { SHORT_IDLE_MS } else { idle_ms });
+    let is_memory_low = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;
+    let used_before_ms =
+        now_ms.saturating_sub(if is_memory_low { LOW_MEMORY_IDLE_TIMEOUT_MS } else { idle_ms });
     for handle in core.handles() {
         let mut shard = handle.state.write();
-        if shard.scanned_ms.is_some_and(|at| now_ms.saturating_sub(at) < LOOK_FOR_IDLE_MS) {
+        if shard
+            .last_idle_scan_ms
+            .is_some_and(|scanned_ms| now_ms.saturating_sub(scanned_ms) < IDLE_SCAN_INTERVAL_MS)
+        {
             continue;
         }
-        shard.scanned_ms = Some(now_ms);
+        shard.last_idle_scan_ms = Some(now_ms);
         let newest_ms = shard.newest_window().map_or(i64::MIN, |window_ms| window_ms.min(now_ms));
         let left_before_ms = newest_ms.saturating_sub(idle_ms).saturating_add(1);
-        let quiet_before_ms = now_ms.saturating_sub(QUIET_MS);
-        shard.idle = Idle { used_before_ms, left_before_ms, quiet_before_ms };
-        let idle = shard.idle;
+        let quiet_before_ms = now_ms.saturating_sub(BACKFILL_QUIET_PERIOD_MS);
+        shard.idle_thresholds = IdleThresholds {
+            last_write_before_ms: used_before_ms,
+            last_window_before_ms: left_before_ms,
+            quiet_before_ms,
+        };
+        let idle = shard.idle_thresholds;
         shard.registry.compact();
-        shard.evictable = shard.registry.idle(idle, now_ms);
+        shard.evictable = shard.registry.find_idle(idle, now_ms);
     }
 }

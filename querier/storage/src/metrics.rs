@@ -38,52 +38,52 @@ pub mod values;
 use tricord_model::Tenant;
 
 use crate::Error;
-use crate::recovery::check::{Looked, StoredTenant};
-use crate::signal::{Stored, Tables};
-use crate::window::compact::{Builder, ShardSources};
-use crate::window::flush::{Job, Names, Writer};
-use registry::Registry;
-pub(crate) use table::Table;
+use crate::recovery::check::{CheckStats, StoredTenant};
+use crate::signal::{SignalStorage, SignalTables};
+use crate::window::compact::{CompactionWriter, ShardSources};
+use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+use registry::SeriesRegistry;
+pub(crate) use table::MetricsTable;
 
 /// The flush, compaction and check operations of the metrics signal.
-pub(crate) struct Metrics;
+pub(crate) struct MetricsSignal;
 
-impl Stored for Metrics {
-    fn records(&self) -> &'static str {
+impl SignalStorage for MetricsSignal {
+    fn record_noun(&self) -> &'static str {
         "samples"
     }
 
-    fn name(&self, tables: &Tables, registry: &Registry, names: &mut Names) {
+    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames) {
         for id in tables.metrics.columns.keys() {
-            let Some(found) = registry.get(*id) else { continue };
-            let Some(tenant) = registry.tenant_name(found.tenant) else { continue };
-            names.tenants.entry(found.tenant).or_insert_with(|| tenant.clone());
-            names.series.entry(found.tenant).or_default().add(
+            let Some(series) = registry.get(*id) else { continue };
+            let Some(tenant) = registry.tenant_name(series.tenant) else { continue };
+            names.tenants.entry(series.tenant).or_insert_with(|| tenant.clone());
+            names.series.entry(series.tenant).or_default().add(
                 *id,
-                registry.label_sets(found.tenant),
-                found.labels,
+                registry.label_sets(series.tenant),
+                series.labels,
             );
         }
     }
 
-    fn flush(&self, job: &Job, to: &mut Writer) -> Result<u64, Error> {
-        flush::flush(job, to)
+    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+        flush::flush(job, writer)
     }
 
-    fn merge(
+    fn compact(
         &self,
-        of: &ShardSources,
+        sources: &ShardSources,
         tenant: &Tenant,
-        to: &mut Builder<'_, '_>,
+        builder: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        to.series(of, tenant).map(Some)
+        builder.compact_series(sources, tenant).map(Some)
     }
 
-    fn check(&self, of: &StoredTenant<'_>, looked: &mut Looked) -> Result<u64, Error> {
-        let found = check::series(of)?;
-        check::exemplars(of)?;
-        looked.series += found.series;
-        looked.samples += found.samples;
-        Ok(found.samples)
+    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
+        let counts = check::check_series(stored)?;
+        check::check_exemplars(stored)?;
+        stats.series += counts.series;
+        stats.samples += counts.samples;
+        Ok(counts.samples)
     }
 }

@@ -4,20 +4,20 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use rustix::fs::Advice::WillNeed;
-use tricord_rocks::Rocks;
+use tricord_rocks::RocksDb;
 
-use crate::config::{Progress, StoreConfig};
+use crate::config::{ReplayProgress, StoreConfig};
 use crate::error::Error;
 use crate::format;
-use crate::recovery::manifest_copy::{self, ManifestCopy};
+use crate::recovery::manifest_copy::{self, Ledger};
 use crate::recovery::restore::restore;
 use crate::recovery::{guard, lost_files};
 use crate::store::Store;
-use crate::store_core::{Applier, StoreCore};
-use crate::wal::files::{Files, RealFiles};
-use crate::wal::{self, Checked, LogConfig, Opened};
-use crate::window::classes::Classes;
-use crate::window::flush::MAX_WINDOWS;
+use crate::store_core::{ShardApplier, StoreCore};
+use crate::wal::files::{OsFileSystem, WalFileSystem};
+use crate::wal::{self, RecoveredWal, VerifyMode, WalConfig};
+use crate::window::classes::RetentionClasses;
+use crate::window::flush::MAX_GENERATION_WINDOWS;
 use crate::window::keys;
 
 /// Maximum bytes to prefetch at startup.
@@ -30,8 +30,8 @@ impl Store {
     /// # Errors
     /// [`Error`] if another process has locked the directory, a newer build wrote it, it is corrupt, or the
     /// disk fails. For corruption, the message names the location and the remedy.
-    pub fn open(config: StoreConfig, progress: &dyn Fn(Progress)) -> Result<Arc<Self>, Error> {
-        Self::open_with(config, Arc::new(RealFiles), progress)
+    pub fn open(config: StoreConfig, progress: &dyn Fn(ReplayProgress)) -> Result<Arc<Self>, Error> {
+        Self::open_with(config, Arc::new(OsFileSystem), progress)
     }
 
     /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. All methods
@@ -42,82 +42,89 @@ impl Store {
     /// # Errors
     /// Same as [`Store::open`].
     pub fn open_early(config: StoreConfig) -> Result<Arc<Self>, Error> {
-        Self::open_around(config, Arc::new(RealFiles), Checked::WhenRead, &|_| Ok(()))
+        Self::open_with_replay(config, Arc::new(OsFileSystem), VerifyMode::OnRead, &|_| Ok(()))
     }
 
     pub(crate) fn open_with(
         config: StoreConfig,
-        files: Arc<dyn Files>,
-        progress: &dyn Fn(Progress),
+        files: Arc<dyn WalFileSystem>,
+        progress: &dyn Fn(ReplayProgress),
     ) -> Result<Arc<Self>, Error> {
-        let go_on = |so_far| {
-            progress(so_far);
+        let report_progress = |current| {
+            progress(current);
             true
         };
-        Self::open_around(config, files, Checked::Now, &|store| store.replay(&go_on))
+        Self::open_with_replay(config, files, VerifyMode::OnOpen, &|store| store.replay(&report_progress))
     }
 
     /// Opens a store and calls `replay` after the WAL is open, before the ledger and the format are updated.
-    pub(crate) fn open_around(
+    pub(crate) fn open_with_replay(
         config: StoreConfig,
-        files: Arc<dyn Files>,
-        checked: Checked,
+        files: Arc<dyn WalFileSystem>,
+        check_mode: VerifyMode,
         replay: &dyn Fn(&Self) -> Result<(), Error>,
     ) -> Result<Arc<Self>, Error> {
-        check(&config)?;
+        validate_config(&config)?;
         std::fs::create_dir_all(&config.dir)
-            .map_err(|error| Error::io("make directory", &config.dir, &error))?;
-        let format = format::check(&config)?;
-        let (manifest_copy, is_known) = read_manifest_copy(&config, format)?;
-        let (rocks, lost) = guard::open(&config, &manifest_copy)?;
-        let classes = Classes::open(&config.dir, &config.retention, || uses_classes(&rocks, &manifest_copy))?;
+            .map_err(|error| Error::io("create directory", &config.dir, &error))?;
+        let format = format::check_or_initialize(&config)?;
+        let (ledger, is_ledger_intact) = read_ledger(&config, format)?;
+        let (rocks, lost) = guard::open(&config, &ledger)?;
+        let classes =
+            RetentionClasses::open(&config.dir, &config.retention, || uses_classes(&rocks, &ledger))?;
         let core = Arc::new(StoreCore::new(config, rocks, classes));
         clear_staging(&core)?;
-        let log_config = LogConfig {
+        let log_config = WalConfig {
             dir: wal::directory(&core.config.dir),
             fsync: core.config.fsync,
             segment_bytes: core.config.segment_bytes,
         };
-        let mut opened = Opened::open_checking(log_config, files, checked)?;
-        opened.check_end(manifest_copy.log_end)?;
-        if !is_known {
-            core.damages.count();
+        let mut opened = RecoveredWal::open_with_verify_mode(log_config, files, check_mode)?;
+        opened.check_end(ledger.wal_end)?;
+        if !is_ledger_intact {
+            core.corruptions.count_corruption();
         }
-        let void = restore(&core, &mut opened, &manifest_copy, &lost)?;
-        let log = Arc::new(opened.start(Box::new(Applier(Arc::clone(&core))))?);
+        let void_shards = restore(&core, &mut opened, &ledger, &lost)?;
+        let wal = Arc::new(opened.start(Box::new(ShardApplier(Arc::clone(&core))))?);
         // No other thread can have set the WAL, because the store is not shared yet.
-        let _ = core.log.set(log);
+        let _ = core.wal.set(wal);
         // From here on, a failure drops the store, which closes the WAL and unlocks the directory.
         let store = Arc::new(Self::new(core));
         let core = &store.core;
         replay(&store)?;
         store.ledger.write()?;
-        lost_files::settle(core, &lost)?;
+        lost_files::finish_unlisting(core, &lost)?;
         // Erase only after writing the ledger: a shard that the ledger still lists must keep its void marker.
-        void.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
-        format::raise(&core.config, format)?;
+        void_shards.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
+        format::upgrade(&core.config, format)?;
         read_ahead(core);
         Ok(store)
     }
 }
 
-fn check(config: &StoreConfig) -> Result<(), Error> {
+fn validate_config(config: &StoreConfig) -> Result<(), Error> {
     if !(1_000..=7 * 86_400_000).contains(&config.window_ms) {
-        return Err(Error::Invalid("a window must be between one second and seven days long".to_owned()));
+        return Err(Error::Invalid("window length must be between 1 second and 7 days".to_owned()));
     }
-    if config.merge_windows.iter().any(|windows| !(2..=MAX_WINDOWS).contains(&u64::from(*windows))) {
-        return Err(Error::Invalid(format!("2 to {MAX_WINDOWS} windows can be merged")));
+    if config
+        .compaction_windows
+        .iter()
+        .any(|windows| !(2..=MAX_GENERATION_WINDOWS).contains(&u64::from(*windows)))
+    {
+        return Err(Error::Invalid(format!(
+            "a compaction must combine between 2 and {MAX_GENERATION_WINDOWS} windows"
+        )));
     }
     if config.segment_bytes > 1 << 30 {
-        return Err(Error::Invalid("a log segment must not be larger than 1 GiB".to_owned()));
+        return Err(Error::Invalid("WAL segment size must not exceed 1 GiB".to_owned()));
     }
     Ok(())
 }
 
 /// Returns whether RocksDB or the ledger has data of a retention class other than the default.
-fn uses_classes(rocks: &Rocks, manifest_copy: &ManifestCopy) -> Result<bool, Error> {
-    let mut manifest = manifest_copy.shards.values().flat_map(|account| &account.manifest);
-    if manifest.any(|(_, listed)| listed.class > 0) {
+fn uses_classes(rocks: &RocksDb, ledger: &Ledger) -> Result<bool, Error> {
+    let mut manifest = ledger.shards.values().flat_map(|shard_ledger| &shard_ledger.manifest);
+    if manifest.any(|(_, entry)| entry.class > 0) {
         return Ok(true);
     }
     let cursor = rocks.cursor(keys::DATA, &keys::window(1, i64::MIN), &keys::windows_end())?;
@@ -130,21 +137,21 @@ fn uses_classes(rocks: &Rocks, manifest_copy: &ManifestCopy) -> Result<bool, Err
 
 /// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data
 /// on that start.
-fn read_manifest_copy(config: &StoreConfig, format: u32) -> Result<(ManifestCopy, bool), Error> {
-    let path = config.dir.join(manifest_copy::FILE);
-    if format < format::MANIFEST_COPY_SINCE {
+fn read_ledger(config: &StoreConfig, format: u32) -> Result<(Ledger, bool), Error> {
+    let path = config.dir.join(manifest_copy::LEDGER_FILE);
+    if format < format::LEDGER_SINCE {
         // This format has no ledger, so any existing ledger file is stale.
-        return Ok((ManifestCopy::default(), true));
+        return Ok((Ledger::default(), true));
     }
-    match ManifestCopy::read(&config.dir) {
-        Ok(Some(manifest_copy)) => Ok((manifest_copy, true)),
+    match Ledger::read(&config.dir) {
+        Ok(Some(ledger)) => Ok((ledger, true)),
         Ok(None) => {
-            tracing::error!(path = %path.display(), "the manifest copy is missing: what else is missing cannot be told");
-            Ok((ManifestCopy::default(), false))
+            tracing::error!(path = %path.display(), "ledger is missing; cannot detect data loss during this startup");
+            Ok((Ledger::default(), false))
         }
-        Err(error) if error.is_damage() => {
-            tracing::error!(%error, "the manifest copy is damaged: what is missing cannot be told; it is rewritten");
-            Ok((ManifestCopy::default(), false))
+        Err(error) if error.is_corruption() => {
+            tracing::error!(%error, "ledger is corrupt and will be rewritten; cannot detect data loss during this startup");
+            Ok((Ledger::default(), false))
         }
         Err(error) => Err(error),
     }
@@ -152,7 +159,7 @@ fn read_manifest_copy(config: &StoreConfig, format: u32) -> Result<(ManifestCopy
 
 /// Removes staged SST files that were not ingested before a crash.
 fn clear_staging(core: &StoreCore) -> Result<(), Error> {
-    let dir = core.staging();
+    let dir = core.staging_dir();
     match std::fs::remove_dir_all(&dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("clear", &dir, &error)),
         _ => Ok(()),
@@ -162,18 +169,20 @@ fn clear_staging(core: &StoreCore) -> Result<(), Error> {
 /// Makes the kernel prefetch the newest indexes and then the newest data. Every query starts with an index,
 /// and most queries read recent data.
 fn read_ahead(core: &StoreCore) {
-    let mut left = READ_AHEAD_BYTES.min(core.config.block_cache_bytes as u64);
+    let mut budget = READ_AHEAD_BYTES.min(core.config.block_cache_bytes as u64);
     for family in [keys::INDEX, keys::DATA] {
-        for (path, bytes) in core.rocks.paths(family).unwrap_or_default() {
+        for (path, bytes) in core.rocks.file_paths(family).unwrap_or_default() {
             // The newest windows have the highest keys, which are at the end of a file.
-            let ahead = bytes.min(left);
-            let advise = |file| rustix::fs::fadvise(file, bytes - ahead, NonZeroU64::new(ahead), WillNeed);
+            let prefetch_bytes = bytes.min(budget);
+            let advise = |file| {
+                rustix::fs::fadvise(file, bytes - prefetch_bytes, NonZeroU64::new(prefetch_bytes), WillNeed)
+            };
             let advised = std::fs::File::open(&path).and_then(|file| Ok(advise(file)?));
             if let Err(error) = advised {
-                tracing::debug!(path = %path.display(), %error, "a file is not read ahead");
+                tracing::debug!(path = %path.display(), %error, "cannot prefetch SST file");
             }
-            left -= ahead;
-            if left == 0 {
+            budget -= prefetch_bytes;
+            if budget == 0 {
                 return;
             }
         }

@@ -42,23 +42,23 @@ impl Recovery {
     /// Removes a shard and all its data. The shard is marked void before it leaves the ledger, so a crash in
     /// between cannot bring it back. Safe to retry. The caller holds the flush lock.
     pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
-        let _no_rows = self.core.rows.lock();
+        let _rows_guard = self.core.state_rows.lock();
         // The rows of a new replica of the shard must be readable.
         self.repair_rows()?;
-        self.core.rows.make_void(shard)?;
+        self.core.state_rows.mark_void(shard)?;
         self.core.shards.remove(shard);
-        self.core.damages.forget_shard(shard);
+        self.core.corruptions.remove_shard(shard);
         self.ledger.write()?;
         self.erase(shard)
     }
 
     /// Deletes a shard's generations, then its rows, so that startup can finish an interrupted removal.
     pub(crate) fn erase(&self, shard: ShardId) -> Result<(), Error> {
-        self.core.rows.make_void(shard)?;
+        self.core.state_rows.mark_void(shard)?;
         self.erase_windows(shard)?;
         let mut rows = self.core.rocks.batch();
         let prefix = keys::state(shard);
-        rows.delete_range(keys::STATE, &prefix, &keys::after(&prefix));
+        rows.delete_range(keys::STATE, &prefix, &keys::prefix_end(&prefix));
         Ok(self.core.rocks.write(rows, true)?)
     }
 
@@ -66,11 +66,11 @@ impl Recovery {
     fn erase_windows(&self, shard: ShardId) -> Result<(), Error> {
         drop_corrupt_files(&self.core, &self.ledger, shard)?;
         let mut batch = self.core.rocks.batch();
-        for of in self.core.generations.possible(&self.core.classes) {
-            let prefix = keys::shard(of, shard);
-            batch.delete(keys::DATA, &keys::manifest_entry(of, shard));
-            batch.delete_range(keys::DATA, &prefix, &keys::after(&prefix));
-            batch.delete_range(keys::INDEX, &prefix, &keys::after(&prefix));
+        for generation in self.core.generations.possible_generations(&self.core.classes) {
+            let prefix = keys::shard(generation, shard);
+            batch.delete(keys::DATA, &keys::manifest_entry(generation, shard));
+            batch.delete_range(keys::DATA, &prefix, &keys::prefix_end(&prefix));
+            batch.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix));
         }
         Ok(self.core.rocks.write(batch, true)?)
     }
@@ -78,26 +78,26 @@ impl Recovery {
     /// Rewrites the `state` column family if it is corrupt and no shard is fenced.
     pub(crate) fn repair_if_lossless(&self) {
         let core = &self.core;
-        if !core.rows.health.is_damaged() {
+        if !core.state_rows.health.is_corrupt() {
             return;
         }
-        let _no_flush = core.locks.flush();
-        let _no_rows = core.rows.lock();
+        let _flush_guard = core.locks.flush();
+        let _rows_guard = core.state_rows.lock();
         // Keep the rows of a fenced shard until the shard is replaced.
-        if core.handles().iter().any(|handle| handle.state.read().damage.is_some()) {
+        if core.handles().iter().any(|handle| handle.state.read().corruption.is_some()) {
             return;
         }
         if let Err(error) = self.repair_rows()
             && !self.is_repair_failure_logged.swap(true, Ordering::Relaxed)
         {
-            tracing::error!(%error, "rows of shards are damaged on disk, and are whole in memory");
-            core.damages.count();
+            tracing::error!(%error, "cannot repair corrupt shard state rows on disk; the state in memory is intact");
+            core.corruptions.count_corruption();
         }
     }
 
     /// Rewrites the `state` column family if it is corrupt. The caller holds the flush and row locks.
     fn repair_rows(&self) -> Result<(), Error> {
-        if !self.core.rows.health.is_damaged() {
+        if !self.core.state_rows.health.is_corrupt() {
             return Ok(());
         }
         // The ledger keeps shards without rows fenced, records their epochs, and omits void shards.

@@ -13,42 +13,47 @@ use tricord_model::{Seq, ShardId};
 use crate::parallel::parallel_map;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
-use crate::shard::state::Meta;
+use crate::shard::state::ShardMeta;
 use crate::store_core::StoreCore;
 use crate::window::keys;
-use crate::{Entry, Error, Progress, Store};
+use crate::{Error, ReplayProgress, Store, WalEntry};
 
 /// Bytes of entries to read per batch, small enough to still be in the CPU cache when they are applied.
-const AT_ONCE: usize = 256 << 10;
+const REPLAY_BATCH_BYTES: usize = 256 << 10;
 
 impl Store {
     /// Replays all shards in parallel. Calls `go_on` after each shard and stops if it returns `false`.
     ///
     /// # Errors
     /// [`Error`] if the disk fails. The affected shard is fenced and the other shards are still replayed.
-    pub fn replay(&self, go_on: &dyn Fn(Progress) -> bool) -> Result<(), Error> {
+    pub fn replay(&self, should_continue: &dyn Fn(ReplayProgress) -> bool) -> Result<(), Error> {
         let core = &*self.core;
         let handles = core.shards.all();
-        let total_bytes = handles.iter().map(|handle| handle.unread.bytes).sum();
+        let total_bytes = handles.iter().map(|handle| handle.pending_replay.bytes).sum();
         let is_stopped = AtomicBool::new(false);
-        let read = |handle: &ShardHandle, tell: &Sender<u64>| {
+        let replay_shard = |handle: &ShardHandle, progress_tx: &Sender<u64>| {
             if is_stopped.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let read = read_back(core, handle).clone();
+            let result = ensure_replayed(core, handle).clone();
             // The receiver lives until all shards are done.
-            let _ = tell.send(handle.unread.bytes);
-            read
+            let _ = progress_tx.send(handle.pending_replay.bytes);
+            result
         };
-        let (tell, told) = channel();
+        let (progress_tx, progress_rx) = channel();
         let replayed = std::thread::scope(|scope| {
-            let all = scope.spawn(move || parallel_map(&handles, usize::MAX, |handle| read(handle, &tell)));
+            let workers = scope.spawn(move || {
+                parallel_map(&handles, usize::MAX, |handle| replay_shard(handle, &progress_tx))
+            });
             let mut done_bytes = 0;
-            for bytes in told {
+            for bytes in progress_rx {
                 done_bytes += bytes;
-                is_stopped.fetch_or(!go_on(Progress { done_bytes, total_bytes }), Ordering::Relaxed);
+                is_stopped.fetch_or(
+                    !should_continue(ReplayProgress { done_bytes, total_bytes }),
+                    Ordering::Relaxed,
+                );
             }
-            all.join().map_err(|_| Error::Io("a thread that replays the log panicked".to_owned()))
+            workers.join().map_err(|_| Error::Io("WAL replay thread panicked".to_owned()))
         });
         replayed??.into_iter().collect()
     }
@@ -63,53 +68,53 @@ impl Store {
 
 /// Replays a shard once and returns the result of that replay. The caller must not hold the shard's lock.
 #[inline]
-pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
-    handle.read_back.get_or_init(|| {
-        let read = read_rows_back(core, handle).and_then(|()| apply_unread(core, handle));
-        if let Err(error) = &read {
-            tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
-            handle.state.write().damage = Some(error.clone());
+pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
+    handle.replay_result.get_or_init(|| {
+        let result = load_state_rows(core, handle).and_then(|()| apply_pending_entries(core, handle));
+        if let Err(error) = &result {
+            tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
+            handle.state.write().corruption = Some(error.clone());
         }
         // Spill now, or the samples of all shards would be in memory together. Maintenance retries and
         // reports a failure.
         let _ = core.spill(handle);
         core.shards.finish_replay();
-        read
+        result
     })
 }
 
-fn read_rows_back(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
-    if !handle.unread.has_rows {
+fn load_state_rows(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
+    if !handle.pending_replay.has_rows {
         return Ok(());
     }
-    let meta = Meta::of(&handle.state.read());
-    let loaded = core.rows.load(handle.id, meta);
+    let meta = ShardMeta::from_shard(&handle.state.read());
+    let loaded = core.state_rows.load(handle.id, meta);
     let state = &mut *handle.state.write();
     match loaded {
         Ok(mut shard) => {
-            shard.succeed(state);
+            shard.inherit_from(state);
             *state = shard;
         }
-        Err(error) if error.is_damage() => fence_rows(core, state, error),
+        Err(error) if error.is_corruption() => fence_for_corrupt_rows(core, state, error),
         Err(error) => return Err(error),
     }
     Ok(())
 }
 
 /// Fences a shard whose state rows are corrupt.
-pub(crate) fn fence_rows(core: &StoreCore, shard: &mut Shard, error: Error) {
+pub(crate) fn fence_for_corrupt_rows(core: &StoreCore, shard: &mut Shard, error: Error) {
     tracing::error!(
         shard = shard.id.0, %error,
-        "the shard's rows are damaged: it is fenced until it is restored or copied again from another replica. Look at \
-         the directory with `tricord check`"
+        "shard state rows are corrupt; the shard is fenced until it is restored or resynced from \
+         another replica. Run `tricord check` on the data directory"
     );
-    core.damages.count();
-    shard.damage = Some(error);
+    core.corruptions.count_corruption();
+    shard.corruption = Some(error);
 }
 
 /// Applies the entries that were in the WAL at startup. The WAL's apply thread handles later entries.
-fn apply_unread(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
-    let (after, through) = (handle.state.read().base.seq, handle.unread.through);
+fn apply_pending_entries(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
+    let (after, through) = (handle.state.read().base.seq, handle.pending_replay.through);
     // An entry that fails to apply has already fenced the shard.
     visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
 }
@@ -119,25 +124,26 @@ fn apply_unread(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
 pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(), Error> {
     {
         let mut state = handle.state.write();
-        match rebuilt(core, &state) {
+        match reload_shard(core, &state) {
             Ok(shard) => *state = shard,
             Err(error) => {
-                state.damage = Some(error.clone());
+                state.corruption = Some(error.clone());
                 return Err(error);
             }
         }
     }
-    handle.measure();
+    handle.update_memory_usage();
     Ok(())
 }
 
-fn rebuilt(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
-    let meta = core.rocks.get(keys::STATE, &keys::row(state.id, keys::Row::Meta)).map_err(Error::from);
-    let meta = core.rows.health.note(meta)?;
-    let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
-    let mut shard = core.rows.load(state.id, Meta::decode(&meta)?)?;
-    shard.succeed(state);
-    let (after, last) = (shard.base.seq, core.log()?.position(state.id).seq);
+fn reload_shard(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
+    let meta =
+        core.rocks.get(keys::STATE, &keys::row(state.id, keys::StateRowKind::Meta)).map_err(Error::from);
+    let meta = core.state_rows.health.observe(meta)?;
+    let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no meta row", state.id)))?;
+    let mut shard = core.state_rows.load(state.id, ShardMeta::decode(&meta)?)?;
+    shard.inherit_from(state);
+    let (after, last) = (shard.base.seq, core.wal()?.position(state.id).seq);
     visit_entries(core, state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
     Ok(shard)
 }
@@ -148,12 +154,13 @@ fn visit_entries(
     shard: ShardId,
     mut after: Seq,
     through: Seq,
-    mut visit: impl FnMut(&Entry) -> Result<bool, Error>,
+    mut visit: impl FnMut(&WalEntry) -> Result<bool, Error>,
 ) -> Result<(), Error> {
     while after < through {
-        let entries = core.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
-        let gap = || Error::corrupt(format!("the log of shard {shard} has a gap"));
-        for entry in entries.ok_or_else(gap)? {
+        let entries =
+            core.wal()?.entries(shard, after, REPLAY_BATCH_BYTES)?.filter(|entries| !entries.is_empty());
+        let gap_error = || Error::corrupt(format!("the WAL has a gap in the entries of shard {shard}"));
+        for entry in entries.ok_or_else(gap_error)? {
             if entry.seq > through || !visit(&entry)? {
                 return Ok(());
             }
@@ -165,10 +172,10 @@ fn visit_entries(
 
 impl Shard {
     /// Copies from `previous` the state that is recorded in neither the state rows nor the WAL.
-    fn succeed(&mut self, former: &Self) {
-        self.manifest = former.manifest.clone();
-        self.committed = former.committed;
-        self.epoch = former.epoch;
-        self.registry.raise_next_id(former.registry.next_id());
+    fn inherit_from(&mut self, previous: &Self) {
+        self.manifest = previous.manifest.clone();
+        self.committed = previous.committed;
+        self.epoch = previous.epoch;
+        self.registry.raise_next_id(previous.registry.next_id());
     }
 }

@@ -23,21 +23,21 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
 
-use crate::logs::Repeats;
-use crate::metrics::deletes::Tombstones;
-use crate::metrics::delta::{DeltaState, Totals};
-use crate::metrics::registry::Registry;
-use crate::signal::Records;
-use crate::traces::ToCount;
-use crate::window::keys::Generation;
-use crate::{Error, Position};
-pub(crate) use apply::Arrival;
-use idle::Idle;
-use memtable::Window;
-pub(crate) use payload::Pieces;
-pub(crate) use pending::{PendingRow, Rows};
+use crate::logs::DedupWindow;
+use crate::metrics::deletes::TombstoneSet;
+use crate::metrics::delta::{DeltaState, DeltaTotals};
+use crate::metrics::registry::SeriesRegistry;
+use crate::signal::RecordCounts;
+use crate::traces::SpanMetricsBacklog;
+use crate::window::keys::GenerationId;
+use crate::{Error, WalPosition};
+pub(crate) use apply::ApplyContext;
+use idle::IdleThresholds;
+use memtable::HeadWindow;
+pub(crate) use payload::SectionChunks;
+pub(crate) use pending::{PendingRow, PendingRows};
 pub(crate) use state::put_tombstone;
-pub(crate) use validate::{Rules, give_reason};
+pub(crate) use validate::{ValidationRules, add_rejection_reason};
 
 /// A shard's manifest record for one on-disk generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,36 +50,36 @@ pub(crate) struct ManifestEntry {
     pub(crate) through: Seq,
     /// Deletes up to this WAL entry are already applied to the generation. Later deletes hide its data with
     /// tombstones.
-    pub(crate) deleted: Seq,
+    pub(crate) deletes_applied_through: Seq,
     /// The number of records in the generation, by signal.
-    pub(crate) records: Records,
+    pub(crate) records: RecordCounts,
     /// The number of windows that the generation covers: 1 after a flush, and usually more after a
     /// compaction.
-    pub(crate) windows: u16,
+    pub(crate) window_count: u16,
     /// Whether the generation has the compacted layout. This also applies to a single window that was
     /// rewritten.
-    pub(crate) is_merged: bool,
+    pub(crate) is_compacted: bool,
 }
 
 impl ManifestEntry {
     /// Creates the entry for a newly flushed generation. All deletes up to `through` were already applied in
     /// memory.
-    pub(crate) fn written_out(of: Generation, through: Seq) -> Self {
-        let Generation { class, number, .. } = of;
+    pub(crate) fn from_flush(generation: GenerationId, through: Seq) -> Self {
+        let GenerationId { class, number, .. } = generation;
         Self {
             class,
             number,
             through,
-            deleted: through,
-            records: Records::default(),
-            windows: 1,
-            is_merged: false,
+            deletes_applied_through: through,
+            records: RecordCounts::default(),
+            window_count: 1,
+            is_compacted: false,
         }
     }
 
     /// Returns the ID of this generation in the window that starts at `window_ms`.
-    pub(crate) fn generation(&self, window_ms: i64) -> Generation {
-        Generation { class: self.class, window_ms, number: self.number }
+    pub(crate) fn generation(&self, window_ms: i64) -> GenerationId {
+        GenerationId { class: self.class, window_ms, number: self.number }
     }
 }
 
@@ -87,41 +87,41 @@ impl ManifestEntry {
 #[derive(Default)]
 pub(crate) struct Shard {
     pub(crate) id: ShardId,
-    pub(crate) registry: Registry,
+    pub(crate) registry: SeriesRegistry,
     /// Windows with unflushed data, by start time.
-    pub(crate) windows: BTreeMap<i64, Window>,
+    pub(crate) windows: BTreeMap<i64, HeadWindow>,
     /// Metric metadata by tenant and metric family.
     pub(crate) metadata: BTreeMap<(Tenant, String), MetricMetadata>,
     /// On-disk generations by window start time, in ascending order within each window.
     pub(crate) manifest: BTreeMap<i64, Vec<ManifestEntry>>,
     /// Deletes that may still hide data on disk.
-    pub(crate) tombstones: Tombstones,
+    pub(crate) tombstones: TombstoneSet,
     /// The position of the last applied entry.
-    pub(crate) applied: Position,
+    pub(crate) applied: WalPosition,
     /// The last entry known to be committed.
     pub(crate) committed: Seq,
     /// The highest epoch seen.
     pub(crate) epoch: Epoch,
     /// The last WAL entry that is no longer needed to rebuild this shard. Replay starts after it.
-    pub(crate) base: Position,
+    pub(crate) base: WalPosition,
     /// Changes to the state rows that are not yet on disk.
-    pub(crate) rows: Rows,
+    pub(crate) pending_rows: PendingRows,
     /// IDs of the series that the last idle scan found. The primary may evict them if they are still idle by
     /// `idle_thresholds`.
     pub(crate) evictable: Vec<u32>,
-    pub(crate) idle: Idle,
+    pub(crate) idle_thresholds: IdleThresholds,
     /// Hashes of recently accepted request parts, for detecting retries.
-    pub(crate) repeats: Repeats,
+    pub(crate) dedup: DedupWindow,
     /// Entries whose spans have not yet been counted for span metrics.
-    pub(crate) to_count: ToCount,
+    pub(crate) span_metrics_backlog: SpanMetricsBacklog,
     /// Whether any entry came from a client or a backup. Self-monitoring data and rule results do not count,
     /// so that a backup can be restored into a cluster that is running but has received no writes.
     pub(crate) has_client_data: bool,
     /// The error that fenced the shard, such as an entry that could not be applied. A fenced shard rejects
     /// reads and writes.
-    pub(crate) damage: Option<Error>,
+    pub(crate) corruption: Option<Error>,
     /// The time of the last scan for idle series.
-    pub(crate) scanned_ms: Option<i64>,
+    pub(crate) last_idle_scan_ms: Option<i64>,
     /// The total size of all memtables.
     pub(crate) memtable_bytes: usize,
     window_len_ms: i64,
@@ -131,27 +131,27 @@ pub(crate) struct Shard {
 
 /// The numbers of records that applying an entry added and deleted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Applied {
-    pub(crate) records: Records,
+pub(crate) struct ApplyStats {
+    pub(crate) records: RecordCounts,
     /// Samples removed from memory.
-    pub(crate) deleted: u64,
+    pub(crate) deleted_samples: u64,
 }
 
 impl Shard {
     /// Creates an empty shard whose WAL entries start after `base`.
-    pub(crate) fn new(id: ShardId, base: Position, epoch: Epoch, window_len_ms: i64) -> Self {
+    pub(crate) fn new(id: ShardId, base: WalPosition, epoch: Epoch, window_len_ms: i64) -> Self {
         Self { id, base, applied: base, committed: base.seq, epoch, window_len_ms, ..Self::default() }
     }
 
     /// Returns the error that fenced the shard, if it is fenced.
     #[inline]
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        self.damage.as_ref().map_or(Ok(()), |error| Err(error.clone()))
+    pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
+        self.corruption.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.memtable_bytes + self.registry.bytes() + self.rows.bytes()
+        self.memtable_bytes + self.registry.bytes() + self.pending_rows.bytes()
     }
 
     /// Returns the start of the newest window with data, in memory or on disk.
@@ -162,7 +162,7 @@ impl Shard {
     }
 
     /// Returns the start of the oldest window with data, in memory or on disk.
-    pub(crate) fn first_window(&self) -> Option<i64> {
+    pub(crate) fn oldest_window(&self) -> Option<i64> {
         let in_memory = self.windows.keys().next();
         in_memory.into_iter().chain(self.manifest.keys().next()).min().copied()
     }
@@ -172,27 +172,27 @@ impl Shard {
     }
 
     /// Returns the start of the window that contains `time_ms`.
-    pub(crate) fn window_of(&self, time_ms: i64) -> i64 {
+    pub(crate) fn window_start(&self, time_ms: i64) -> i64 {
         time_ms.div_euclid(self.window_len_ms) * self.window_len_ms
     }
 
     /// Returns the last entry up to which a window's data is on disk.
     pub(crate) fn flushed_through(&self, window_ms: i64) -> Seq {
         let manifest = self.manifest.get(&window_ms).into_iter().flatten();
-        manifest.map(|listed| listed.through).max().unwrap_or_default()
+        manifest.map(|entry| entry.through).max().unwrap_or_default()
     }
 
     /// Adds a flushed generation to the manifest and drops the sealed memtables that it contains.
-    pub(crate) fn written(&mut self, window_ms: i64, listed: ManifestEntry) {
-        self.manifest.entry(window_ms).or_default().push(listed);
+    pub(crate) fn mark_flushed(&mut self, window_ms: i64, entry: ManifestEntry) {
+        self.manifest.entry(window_ms).or_default().push(entry);
         let Some(window) = self.windows.get_mut(&window_ms) else { return };
-        let (done, kept): (Vec<_>, Vec<_>) =
-            window.sealed.drain(..).partition(|memtable| memtable.through <= listed.through);
-        window.sealed = kept;
+        let (flushed, unflushed): (Vec<_>, Vec<_>) =
+            window.sealed.drain(..).partition(|memtable| memtable.through <= entry.through);
+        window.sealed = unflushed;
         if window.is_empty() {
             self.windows.remove(&window_ms);
         }
-        for memtable in done {
+        for memtable in flushed {
             self.memtable_bytes = self.memtable_bytes.saturating_sub(memtable.tables.bytes());
             memtable.tables.metrics.columns.keys().for_each(|id| self.registry.release(*id, window_ms));
         }
@@ -200,9 +200,9 @@ impl Shard {
 
     /// Restores the running total of a delta series from its state row.
     pub(crate) fn restore_delta(&mut self, id: u32, state: DeltaState) {
-        let slot = self.registry.slot(id, u32::MAX);
-        if let Some(totals) = slot.and_then(|slot| self.registry.totals(slot)) {
-            *totals = Totals::restored(state);
+        let slot = self.registry.slot_of(id, u32::MAX);
+        if let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) {
+            *totals = DeltaTotals::from_restored(state);
         }
     }
 }

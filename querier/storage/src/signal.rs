@@ -11,15 +11,15 @@ use std::ops::{Index, IndexMut};
 use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{BatchView, Tenant};
 
-use crate::logs::{self, Logs, TenantRepeats};
-use crate::metrics::registry::Registry;
-use crate::metrics::{self, Metrics};
-use crate::recovery::check::{Looked, StoredTenant};
-use crate::shard::{Arrival, Pieces, Rules};
-use crate::traces::{self, Traces};
-use crate::window::compact::{Builder, ShardSources};
-use crate::window::flush::{Job, Names, Writer};
-use crate::{Counts, Error};
+use crate::logs::{self, LogSignal, TenantDedupWindow};
+use crate::metrics::registry::SeriesRegistry;
+use crate::metrics::{self, MetricsSignal};
+use crate::recovery::check::{CheckStats, StoredTenant};
+use crate::shard::{ApplyContext, SectionChunks, ValidationRules};
+use crate::traces::{self, TraceSignal};
+use crate::window::compact::{CompactionWriter, ShardSources};
+use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+use crate::{Error, WriteCounts};
 
 /// A signal. Its discriminant is its index in [`SIGNALS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,22 +30,23 @@ pub(crate) enum Signal {
 }
 
 /// All signals, in the order of [`Signal`]. Their record counts on disk have the same order.
-pub(crate) const SIGNALS: [(Signal, &dyn Stored); 3] =
-    [(Signal::Metrics, &Metrics), (Signal::Traces, &Traces), (Signal::Logs, &Logs)];
+pub(crate) const SIGNALS: [(Signal, &dyn SignalStorage); 3] =
+    [(Signal::Metrics, &MetricsSignal), (Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
 
 /// The signals with self-contained records, in the order of their sections in an entry. Samples are not
 /// self-contained, because they refer to the shard's series, and precede these sections.
-pub(crate) const EVENTS: [(Signal, &dyn Events); 2] = [(Signal::Traces, &Traces), (Signal::Logs, &Logs)];
+pub(crate) const EVENT_SIGNALS: [(Signal, &dyn EventSignal); 2] =
+    [(Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
 
 /// The tables of one memtable, one per signal.
 #[derive(Clone, Default)]
-pub(crate) struct Tables {
-    pub(crate) metrics: metrics::Table,
-    pub(crate) traces: traces::Table,
-    pub(crate) logs: logs::Table,
+pub(crate) struct SignalTables {
+    pub(crate) metrics: metrics::MetricsTable,
+    pub(crate) traces: traces::SpanTable,
+    pub(crate) logs: logs::LogTable,
 }
 
-impl Tables {
+impl SignalTables {
     /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
@@ -54,30 +55,30 @@ impl Tables {
 }
 
 /// The on-disk operations of a signal.
-pub(crate) trait Stored: Sync {
+pub(crate) trait SignalStorage: Sync {
     /// Returns the plural noun for this signal's records, such as "samples".
-    fn records(&self) -> &'static str;
+    fn record_noun(&self) -> &'static str;
 
     /// Copies into `names` the tenant names and labels for the IDs that a memtable uses. The shard is locked
     /// during this call.
-    fn name(&self, tables: &Tables, registry: &Registry, names: &mut Names);
+    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames);
 
     /// Writes a shard's memtable data for one window and retention class. Returns the number of records.
     ///
     /// # Errors
     /// [`Error`] if encoding fails.
-    fn flush(&self, job: &Job, to: &mut Writer) -> Result<u64, Error>;
+    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error>;
 
     /// Compacts a tenant's data from several generations into one. Returns the number of records, or `None`
     /// if they were copied unchanged and the count is therefore the same.
     ///
     /// # Errors
     /// [`Error`] if stored data is corrupt, the disk fails, or the compaction is canceled.
-    fn merge(
+    fn compact(
         &self,
-        of: &ShardSources,
+        sources: &ShardSources,
         tenant: &Tenant,
-        to: &mut Builder<'_, '_>,
+        writer: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error>;
 
     /// Reads all of a tenant's data in a generation and cross-checks redundant information. Returns the
@@ -85,11 +86,11 @@ pub(crate) trait Stored: Sync {
     ///
     /// # Errors
     /// [`Error`] if the data is corrupt.
-    fn check(&self, of: &StoredTenant<'_>, looked: &mut Looked) -> Result<u64, Error>;
+    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error>;
 }
 
 /// The write path of a signal whose records have their own section in a WAL entry.
-pub(crate) trait Events: Sync {
+pub(crate) trait EventSignal: Sync {
     /// Takes this signal's records from a batch, counts the accepted and rejected records, and returns the
     /// entry section, which may be empty.
     ///
@@ -98,32 +99,32 @@ pub(crate) trait Events: Sync {
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        repeats: &mut TenantRepeats<'_>,
-        rules: Rules,
-        counts: &mut Counts,
-    ) -> Result<Pieces<'a>, Error>;
+        dedup: &mut TenantDedupWindow<'_>,
+        rules: ValidationRules,
+        counts: &mut WriteCounts,
+    ) -> Result<SectionChunks<'a>, Error>;
 
     /// Adds the records of a section to the memtables.
     ///
     /// # Errors
     /// [`Error`] if the section is corrupt.
-    fn apply(&self, section: &[u8], to: &mut Arrival<'_>) -> Result<(), Error>;
+    fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error>;
 }
 
 /// The number of records of each signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Records([u64; SIGNALS.len()]);
+pub(crate) struct RecordCounts([u64; SIGNALS.len()]);
 
-impl Records {
+impl RecordCounts {
     #[cfg(test)]
     pub(crate) fn new(counts: [u64; SIGNALS.len()]) -> Self {
         Self(counts)
     }
 
     /// Decodes the counts of the first `signal_count` signals. Older versions wrote fewer signals.
-    pub(crate) fn read(input: &mut Reader<'_>, signals: usize) -> Result<Self, CodecError> {
+    pub(crate) fn read(input: &mut Reader<'_>, signal_count: usize) -> Result<Self, CodecError> {
         let mut counts = [0; SIGNALS.len()];
-        counts.iter_mut().take(signals).try_for_each(|count| input.u64().map(|read| *count = read))?;
+        counts.iter_mut().take(signal_count).try_for_each(|count| input.u64().map(|value| *count = value))?;
         Ok(Self(counts))
     }
 
@@ -138,7 +139,7 @@ impl Records {
     }
 }
 
-impl Index<Signal> for Records {
+impl Index<Signal> for RecordCounts {
     type Output = u64;
 
     fn index(&self, signal: Signal) -> &u64 {
@@ -146,28 +147,30 @@ impl Index<Signal> for Records {
     }
 }
 
-impl IndexMut<Signal> for Records {
+impl IndexMut<Signal> for RecordCounts {
     fn index_mut(&mut self, signal: Signal) -> &mut u64 {
         &mut self.0[signal as usize]
     }
 }
 
-impl Sum for Records {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, one| Self(std::array::from_fn(|at| sum.0[at] + one.0[at])))
+impl Sum for RecordCounts {
+    fn sum<I: Iterator<Item = Self>>(iter: I) -> Self {
+        iter.fold(Self::default(), |sum, counts| {
+            Self(std::array::from_fn(|index| sum.0[index] + counts.0[index]))
+        })
     }
 }
 
 /// Formats the counts as, for example, "7 samples, 0 spans and 2 log records".
-impl fmt::Display for Records {
+impl fmt::Display for RecordCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (count, (_, signal))) in self.iter().zip(SIGNALS).enumerate() {
-            let before = match at {
+        for (index, (count, (_, signal))) in self.iter().zip(SIGNALS).enumerate() {
+            let separator = match index {
                 0 => "",
-                _ if at + 1 == SIGNALS.len() => " and ",
+                _ if index + 1 == SIGNALS.len() => " and ",
                 _ => ", ",
             };
-            write!(f, "{before}{count} {}", signal.records())?;
+            write!(f, "{separator}{count} {}", signal.record_noun())?;
         }
         Ok(())
     }
@@ -178,10 +181,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_stand_where_their_numbers_say() {
-        for (at, (signal, _)) in SIGNALS.into_iter().enumerate() {
-            assert_eq!(signal as usize, at);
+    fn signal_order_matches_discriminants() {
+        for (index, (signal, _)) in SIGNALS.into_iter().enumerate() {
+            assert_eq!(signal as usize, index);
         }
-        assert_eq!(Records::new([7, 1, 2]).to_string(), "7 samples, 1 spans and 2 log records");
+        assert_eq!(RecordCounts::new([7, 1, 2]).to_string(), "7 samples, 1 spans and 2 log records");
     }
 }

@@ -19,67 +19,67 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tricord_model::{Epoch, Seq, ShardId};
-use tricord_rocks::Rocks;
+use tricord_rocks::RocksDb;
 
-use crate::config::{Entry, StoreConfig};
+use crate::config::{StoreConfig, WalEntry};
 use crate::error::Error;
 use crate::locks::MaintenanceLocks;
-use crate::recovery::damage::Damages;
-use crate::replay::read_back;
-use crate::shard::handle::{ShardHandle, Shards};
+use crate::recovery::damage::CorruptionRegistry;
+use crate::replay::ensure_replayed;
+use crate::shard::handle::{ShardHandle, ShardRegistry};
 use crate::shard::state::StateRows;
 use crate::signal::SIGNALS;
-use crate::wal::{Log, Sink};
+use crate::wal::{EntryApplier, Wal};
 use crate::window::cache::ReadCache;
-use crate::window::classes::Classes;
+use crate::window::classes::RetentionClasses;
 use crate::window::disk::DiskReadContext;
-use crate::window::generations::Generations;
-use crate::window::manifest::{Doubt, Manifest};
+use crate::window::generations::GenerationAllocator;
+use crate::window::manifest::{IsSuspectFn, StoredManifest};
 use crate::window::source::GenerationSource;
 
 /// Shared state of a store.
 pub(crate) struct StoreCore {
     pub(crate) config: StoreConfig,
-    pub(crate) rocks: Arc<Rocks>,
-    pub(crate) rows: StateRows,
+    pub(crate) rocks: Arc<RocksDb>,
+    pub(crate) state_rows: StateRows,
     pub(crate) cache: ReadCache,
-    pub(crate) classes: Classes,
-    pub(crate) shards: Shards,
+    pub(crate) classes: RetentionClasses,
+    pub(crate) shards: ShardRegistry,
     pub(crate) locks: MaintenanceLocks,
-    pub(crate) generations: Generations,
-    pub(crate) damages: Damages,
+    pub(crate) generations: GenerationAllocator,
+    pub(crate) corruptions: CorruptionRegistry,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
     pub(crate) deleted_samples: AtomicU64,
     /// Unset until startup has restored the shards.
-    pub(crate) log: OnceLock<Arc<Log>>,
+    pub(crate) wal: OnceLock<Arc<Wal>>,
 }
 
 impl StoreCore {
     /// Creates a core without shards and without a WAL.
-    pub(crate) fn new(config: StoreConfig, rocks: Rocks, classes: Classes) -> Self {
+    pub(crate) fn new(config: StoreConfig, rocks: RocksDb, classes: RetentionClasses) -> Self {
         let rocks = Arc::new(rocks);
         Self {
-            rows: StateRows::new(Arc::clone(&rocks), config.window_ms),
+            state_rows: StateRows::new(Arc::clone(&rocks), config.window_ms),
             cache: ReadCache::new(config.read_cache_bytes, config.hash_seed),
             config,
             rocks,
             classes,
-            shards: Shards::default(),
+            shards: ShardRegistry::default(),
             locks: MaintenanceLocks::default(),
-            generations: Generations::default(),
-            damages: Damages::default(),
+            generations: GenerationAllocator::default(),
+            corruptions: CorruptionRegistry::default(),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
-            log: OnceLock::new(),
+            wal: OnceLock::new(),
         }
     }
 
     /// Returns a shard after replaying it if necessary. Callers that need only epochs, positions, manifests
     /// or statistics use `shards` directly, which never waits for the replay.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
-        self.shards.find(shard).inspect(|handle| _ = read_back(self, handle))
+        self.shards.find(shard).inspect(|handle| _ = ensure_replayed(self, handle))
     }
 
     pub(crate) fn handle(&self, shard: ShardId) -> Result<Arc<ShardHandle>, Error> {
@@ -88,17 +88,17 @@ impl StoreCore {
 
     pub(crate) fn handles(&self) -> Vec<Arc<ShardHandle>> {
         let all = self.shards.all();
-        all.iter().for_each(|handle| _ = read_back(self, handle));
+        all.iter().for_each(|handle| _ = ensure_replayed(self, handle));
         all
     }
 
     /// The directory for SST files before ingestion. It is on the same file system as the database.
-    pub(crate) fn staging(&self) -> PathBuf {
+    pub(crate) fn staging_dir(&self) -> PathBuf {
         self.config.dir.join("staging")
     }
 
     pub(crate) fn memory(&self) -> u64 {
-        self.shards.memory() + self.log.get().map_or(0, |log| log.queued_bytes())
+        self.shards.memory_bytes() + self.wal.get().map_or(0, |wal| wal.queued_bytes())
     }
 
     /// The storage from which generations are read.
@@ -108,48 +108,55 @@ impl StoreCore {
 
     /// The context for a `GenerationReader` that may block on I/O.
     pub(crate) fn read_context(&self) -> DiskReadContext<'_> {
-        let (source, damages, window_len_ms) = (self.source(), &self.damages, self.config.window_ms);
-        DiskReadContext { source, damages, shards: Some(&self.shards), window_len_ms, patience: None }
+        let (source, corruptions, window_len_ms) = (self.source(), &self.corruptions, self.config.window_ms);
+        DiskReadContext {
+            source,
+            damages: corruptions,
+            shards: Some(&self.shards),
+            window_len_ms,
+            io_policy: None,
+        }
     }
 
-    pub(crate) fn log(&self) -> Result<&Arc<Log>, Error> {
-        self.log.get().ok_or_else(|| Error::Closed("it is being opened".to_owned()))
+    pub(crate) fn wal(&self) -> Result<&Arc<Wal>, Error> {
+        self.wal.get().ok_or_else(|| Error::Closed("the store is still opening".to_owned()))
     }
 
-    pub(crate) fn log_epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
-        self.log.get()?.epoch_at(shard, seq)
+    pub(crate) fn wal_epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
+        self.wal.get()?.epoch_at(shard, seq)
     }
 
     /// Syncs the WAL regardless of the fsync mode. Does nothing during startup.
-    pub(crate) fn sync_log(&self) -> Result<(), Error> {
-        self.log.get().map_or(Ok(()), |log| log.sync())
+    pub(crate) fn sync_wal(&self) -> Result<(), Error> {
+        self.wal.get().map_or(Ok(()), |wal| wal.sync())
     }
 
     /// Applies an entry to its shard's head. A failure fences only that shard.
-    pub(crate) fn apply(&self, entry: &Entry) -> Result<(), Error> {
+    pub(crate) fn apply(&self, entry: &WalEntry) -> Result<(), Error> {
         // The shard may have been dropped since the append.
         self.find(entry.shard).map_or(Ok(()), |handle| self.apply_to(&handle, entry))
     }
 
-    pub(crate) fn apply_to(&self, handle: &ShardHandle, entry: &Entry) -> Result<(), Error> {
+    pub(crate) fn apply_to(&self, handle: &ShardHandle, entry: &WalEntry) -> Result<(), Error> {
         let (applied, bytes) = {
             let mut shard = handle.state.write();
-            shard.check()?;
+            shard.check_not_fenced()?;
             let applied = match shard.apply(entry) {
                 Ok(applied) => applied,
                 Err(error) => {
-                    tracing::error!(%error, "the shard is fenced until it is copied again from another replica");
-                    shard.damage = Some(error.clone());
+                    tracing::error!(%error, "cannot apply WAL entry; the shard is fenced until it is resynced from another \
+                         replica");
+                    shard.corruption = Some(error.clone());
                     return Err(error);
                 }
             };
             (applied, shard.bytes() as u64)
         };
-        handle.note_memory(bytes);
+        handle.set_memory_bytes(bytes);
         for (counter, count) in self.applied_records.iter().zip(applied.records.iter()) {
             counter.fetch_add(count, Ordering::Relaxed);
         }
-        self.deleted_samples.fetch_add(applied.deleted, Ordering::Relaxed);
+        self.deleted_samples.fetch_add(applied.deleted_samples, Ordering::Relaxed);
         Ok(())
     }
 
@@ -157,7 +164,7 @@ impl StoreCore {
     pub(crate) fn spill(&self, handle: &ShardHandle) -> Result<(), Error> {
         let mut shard = handle.state.write();
         let spilled = shard.spill(&self.config.dir);
-        handle.note_memory(shard.bytes() as u64);
+        handle.set_memory_bytes(shard.bytes() as u64);
         spilled
     }
 
@@ -168,36 +175,40 @@ impl StoreCore {
 
     /// Allocates a generation number in a window. The caller holds the flush lock.
     pub(crate) fn next_generation(&self, window_ms: i64) -> u32 {
-        let last = |handle: &Arc<ShardHandle>| {
+        let last_generation = |handle: &Arc<ShardHandle>| {
             let state = handle.state.read();
             state.manifest.get(&window_ms).and_then(|manifest| Some(manifest.last()?.number))
         };
-        let known = self.handles().iter().filter_map(last).max();
-        self.generations.next(window_ms, known.unwrap_or(0))
+        let highest = self.handles().iter().filter_map(last_generation).max();
+        self.generations.allocate(window_ms, highest.unwrap_or(0))
     }
 
     /// Reads all manifest entries and reserves their generation numbers.
-    pub(crate) fn read_manifest(&self, known: &BTreeSet<Vec<u8>>) -> Result<Manifest, Error> {
-        self.read_manifest_with_doubts(known, &|_, _, _| false)
+    pub(crate) fn read_manifest(&self, known: &BTreeSet<Vec<u8>>) -> Result<StoredManifest, Error> {
+        self.read_manifest_with_suspects(known, &|_, _, _| false)
     }
 
     /// Like [`StoreCore::read_manifest`], but sets aside the entries that `is_suspect` selects.
-    pub(crate) fn read_manifest_with_doubts(
+    pub(crate) fn read_manifest_with_suspects(
         &self,
         known: &BTreeSet<Vec<u8>>,
-        is_doubtful: Doubt<'_>,
-    ) -> Result<Manifest, Error> {
-        let manifest = Manifest::read_with_doubts(&self.rocks, self.config.window_ms, known, is_doubtful)?;
-        manifest.highest.iter().for_each(|(window_ms, number)| self.generations.note(*window_ms, *number));
+        is_suspect: IsSuspectFn<'_>,
+    ) -> Result<StoredManifest, Error> {
+        let manifest =
+            StoredManifest::read_with_suspects(&self.rocks, self.config.window_ms, known, is_suspect)?;
+        manifest
+            .highest_numbers
+            .iter()
+            .for_each(|(window_ms, number)| self.generations.mark_used(*window_ms, *number));
         Ok(manifest)
     }
 }
 
 /// Applies durable WAL entries to the shards.
-pub(crate) struct Applier(pub(crate) Arc<StoreCore>);
+pub(crate) struct ShardApplier(pub(crate) Arc<StoreCore>);
 
-impl Sink for Applier {
-    fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
+impl EntryApplier for ShardApplier {
+    fn apply(&mut self, entry: &WalEntry) -> Result<(), Error> {
         self.0.apply(entry)
     }
 }

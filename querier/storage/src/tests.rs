@@ -33,39 +33,39 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tempfile::TempDir;
 use tricord_model::{
-    Batch, BatchView, Deletion, Epoch, Labels, Matcher, Points, Retention, Sample, Seq, SeriesBatch, ShardId,
-    SpanRecord, Tenant, TraceId,
+    Batch, BatchView, DeletionSpec, Epoch, Labels, Matcher, RetentionPolicy, Sample, Seq, SeriesBatch,
+    SeriesPoints, ShardId, SpanRecord, Tenant, TraceId,
 };
 
-use crate::wal::files::{Files, RealFiles};
+use crate::wal::files::{OsFileSystem, WalFileSystem};
 use crate::window::keys;
 use crate::*;
 
 /// The start of a window.
 const T0: i64 = 1_800_000 * 1_000_000;
-const WINDOW: i64 = 1_800_000;
+const WINDOW_MS: i64 = 1_800_000;
 /// The current time in most tests.
-const NOW: i64 = T0 + 60_000;
+const NOW_MS: i64 = T0 + 60_000;
 
 /// A store in its own temporary directory.
-struct Node {
+struct TestNode {
     dir: TempDir,
     config: StoreConfig,
-    files: Arc<dyn Files>,
+    files: Arc<dyn WalFileSystem>,
     store: Option<Arc<Store>>,
 }
 
-impl Node {
+impl TestNode {
     fn new() -> Self {
-        Self::with(|_| {})
+        Self::with_config(|_| {})
     }
 
-    fn with(change: impl FnOnce(&mut StoreConfig)) -> Self {
+    fn with_config(configure: impl FnOnce(&mut StoreConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = StoreConfig::new(dir.path().join("store"));
         config.block_cache_bytes = 4 << 20;
-        change(&mut config);
-        let mut node = Self { dir, config, files: Arc::new(RealFiles), store: None };
+        configure(&mut config);
+        let mut node = Self { dir, config, files: Arc::new(OsFileSystem), store: None };
         node.open().unwrap();
         (0..3).for_each(|shard| node.store().create_shard(ShardId(shard)).unwrap());
         node
@@ -87,71 +87,74 @@ impl Node {
     }
 
     /// Validates, appends and commits a batch, as a primary without followers does.
-    fn write(&self, shard: u32, batch: Batch) -> Counts {
-        let counts = self.append(shard, batch, NOW);
+    fn write(&self, shard: u32, batch: Batch) -> WriteCounts {
+        let counts = self.append(shard, batch, NOW_MS);
         self.store().commit(ShardId(shard), self.store().position(ShardId(shard)).seq);
         counts
     }
 
     /// Like [`TestNode::write`], but for the given tenant.
-    fn write_as(&self, tenant: &Tenant, shard: u32, batch: Batch) -> Counts {
-        let counts = self.append_as(tenant, shard, batch, NOW);
+    fn write_as(&self, tenant: &Tenant, shard: u32, batch: Batch) -> WriteCounts {
+        let counts = self.append_as(tenant, shard, batch, NOW_MS);
         self.store().commit(ShardId(shard), self.store().position(ShardId(shard)).seq);
         counts
     }
 
     /// Validates and appends a batch without committing it.
-    fn append(&self, shard: u32, batch: Batch, now_ms: i64) -> Counts {
+    fn append(&self, shard: u32, batch: Batch, now_ms: i64) -> WriteCounts {
         self.append_as(&Tenant::default(), shard, batch, now_ms)
     }
 
-    fn append_as(&self, tenant: &Tenant, shard: u32, batch: Batch, now_ms: i64) -> Counts {
+    fn append_as(&self, tenant: &Tenant, shard: u32, batch: Batch, now_ms: i64) -> WriteCounts {
         let (store, shard) = (self.store(), ShardId(shard));
         let validated = validate(store, shard, tenant, &batch, now_ms).unwrap();
         if !validated.is_empty {
             let seq = store.position(shard).seq.next();
             let epoch = Epoch(store.stored_epoch(shard).0.max(1));
-            let done = store.append(vec![Entry { shard, seq, epoch, payload: validated.payload }]);
+            let done = store.append(vec![WalEntry { shard, seq, epoch, payload: validated.payload }]);
             done.blocking_recv().unwrap().unwrap();
         }
         validated.counts
     }
 
     /// Validates, appends and commits a delete.
-    fn delete(&self, shard: u32, deletion: &Deletion) {
+    fn delete(&self, shard: u32, deletion: &DeletionSpec) {
         self.delete_as(&Tenant::default(), shard, deletion);
     }
 
     /// Like [`TestNode::delete`], but for the given tenant.
-    fn delete_as(&self, tenant: &Tenant, shard: u32, deletion: &Deletion) {
+    fn delete_as(&self, tenant: &Tenant, shard: u32, deletion: &DeletionSpec) {
         self.append_delete_as(tenant, shard, deletion).unwrap();
         self.store().commit(ShardId(shard), self.store().position(ShardId(shard)).seq);
     }
 
     /// Validates and appends a delete without committing it.
-    fn append_delete(&self, shard: u32, deletion: &Deletion) -> Result<(), Error> {
+    fn append_delete(&self, shard: u32, deletion: &DeletionSpec) -> Result<(), Error> {
         self.append_delete_as(&Tenant::default(), shard, deletion)
     }
 
-    fn append_delete_as(&self, tenant: &Tenant, shard: u32, deletion: &Deletion) -> Result<(), Error> {
+    fn append_delete_as(&self, tenant: &Tenant, shard: u32, deletion: &DeletionSpec) -> Result<(), Error> {
         let (store, shard) = (self.store(), ShardId(shard));
         let validated = store.validate_delete(shard, tenant, deletion)?;
         let seq = store.position(shard).seq.next();
         let epoch = Epoch(store.stored_epoch(shard).0.max(1));
-        store.append(vec![Entry { shard, seq, epoch, payload: validated.payload }]).blocking_recv().unwrap()
+        store
+            .append(vec![WalEntry { shard, seq, epoch, payload: validated.payload }])
+            .blocking_recv()
+            .unwrap()
     }
 
-    fn reader(&self) -> Reader {
+    fn reader(&self) -> StoreReader {
         let store = self.store();
         store.reader(&store.shards(), &Tenant::default(), i64::MIN)
     }
 
-    fn select(&self, matchers: &[Matcher]) -> Vec<(Labels, Points)> {
+    fn select(&self, matchers: &[Matcher]) -> Vec<(Labels, SeriesPoints)> {
         self.reader().select(matchers, i64::MIN, i64::MAX - 1, u64::MAX).unwrap()
     }
 
     /// Returns the number of samples that a query finds for a tenant.
-    fn samples_of(&self, tenant: &Tenant) -> usize {
+    fn sample_count(&self, tenant: &Tenant) -> usize {
         let store = self.store();
         let reader = store.reader(&store.shards(), tenant, i64::MIN);
         let found = reader.select(&[], i64::MIN, i64::MAX - 1, u64::MAX).unwrap();
@@ -159,7 +162,7 @@ impl Node {
     }
 
     /// Returns all samples of the default tenant by label set.
-    fn all(&self) -> BTreeMap<Labels, Vec<Sample>> {
+    fn all_samples(&self) -> BTreeMap<Labels, Vec<Sample>> {
         self.select(&[]).into_iter().map(|(labels, points)| (labels, points.iter().collect())).collect()
     }
 
@@ -181,7 +184,7 @@ fn validate(
     tenant: &Tenant,
     batch: &Batch,
     now_ms: i64,
-) -> Result<Validated, Error> {
+) -> Result<ValidatedBatch, Error> {
     store.validate(shard, tenant, BatchView::read(&batch.encode())?, now_ms)
 }
 
@@ -216,8 +219,8 @@ fn floats(samples: &[Sample]) -> Vec<(i64, f64)> {
     samples
         .iter()
         .map(|sample| match sample.value {
-            tricord_model::Value::Float(value) => (sample.t_ms, value),
-            tricord_model::Value::Histogram(_) => panic!("a histogram"),
+            tricord_model::SampleValue::Float(value) => (sample.t_ms, value),
+            tricord_model::SampleValue::Histogram(_) => panic!("expected a float sample, found a histogram"),
         })
         .collect()
 }

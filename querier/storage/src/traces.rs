@@ -33,60 +33,60 @@ mod to_sample;
 use tricord_model::Tenant;
 
 use crate::Error;
-use crate::metrics::registry::Registry;
-use crate::recovery::check::{Looked, StoredTenant};
-use crate::signal::{Stored, Tables};
-use crate::window::compact::{Builder, ShardSources};
-use crate::window::flush::{Job, Names, Writer};
-pub use block::{SpanBlock, SpanContext, SpanHead, Wanted, column};
-pub(crate) use contexts::Kept;
-pub use contexts::{ContextVisitor, Sent};
+use crate::metrics::registry::SeriesRegistry;
+use crate::recovery::check::{CheckStats, StoredTenant};
+use crate::signal::{SignalStorage, SignalTables};
+use crate::window::compact::{CompactionWriter, ShardSources};
+use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+pub use block::{BlockPredicate, SpanBlock, SpanContext, SpanHeader, column};
+pub(crate) use contexts::RawMessage;
+pub use contexts::{ContextVisitor, RawMessageRef};
 pub use flush::sort_spans;
 pub use long_spans::LongTraces;
-pub(crate) use note::Note;
+pub(crate) use note::EntryMetadata;
 pub use note::receipts;
-pub use parts::{Beside, PartVisitor, SpanPart};
-pub use rollup::{Alike, Detail, Group, Rollup};
-pub(crate) use sampled::Sampling;
-pub use sampled::{Sampled, is_chosen, stands_for};
-pub(crate) use table::Table;
+pub use parts::{SpanBatch, SpanBatchVisitor, TraceLocator};
+pub use rollup::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
+pub(crate) use sampled::PendingSampling;
+pub use sampled::{SamplingDecision, is_chosen, sampling_weight};
+pub(crate) use table::SpanTable;
 pub use to_count::SpanEntry;
-pub(crate) use to_count::{ToCount, restored_payload};
-pub use to_sample::{NothingDue, SampledTime, TRACE_REACH_NS};
+pub(crate) use to_count::{SpanMetricsBacklog, restored_payload};
+pub use to_sample::{EmptyRangeCache, SamplingRange, TRACE_REACH_NS};
 
 /// The storage operations for the trace signal.
-pub(crate) struct Traces;
+pub(crate) struct TraceSignal;
 
-impl Stored for Traces {
-    fn records(&self) -> &'static str {
+impl SignalStorage for TraceSignal {
+    fn record_noun(&self) -> &'static str {
         "spans"
     }
 
-    fn name(&self, tables: &Tables, registry: &Registry, names: &mut Names) {
-        for number in tables.traces.spans.keys() {
-            names.tenants.extend(registry.tenant_name(*number).map(|name| (*number, name.clone())));
+    fn collect_names(&self, tables: &SignalTables, registry: &SeriesRegistry, names: &mut MemtableNames) {
+        for tenant_id in tables.traces.spans.keys() {
+            names.tenants.extend(registry.tenant_name(*tenant_id).map(|name| (*tenant_id, name.clone())));
         }
     }
 
-    fn flush(&self, job: &Job, to: &mut Writer) -> Result<u64, Error> {
-        flush::flush(job, to)
+    fn flush(&self, job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+        flush::flush(job, writer)
     }
 
     /// Copies the spans without deduplication: a span that is in two generations is stored twice in the
     /// output.
-    fn merge(
+    fn compact(
         &self,
-        of: &ShardSources,
+        sources: &ShardSources,
         tenant: &Tenant,
-        to: &mut Builder<'_, '_>,
+        builder: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        to.spans(of, tenant).map(|()| None)
+        builder.compact_spans(sources, tenant).map(|()| None)
     }
 
-    fn check(&self, of: &StoredTenant<'_>, looked: &mut Looked) -> Result<u64, Error> {
-        let count = check::spans(of)?;
-        check::traces(of)?;
-        looked.spans += count;
+    fn check(&self, stored: &StoredTenant<'_>, checked: &mut CheckStats) -> Result<u64, Error> {
+        let count = check::check_spans(stored)?;
+        check::check_trace_index(stored)?;
+        checked.spans += count;
         Ok(count)
     }
 }

@@ -26,25 +26,25 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::recovery::manifest_copy::LogEnd;
-use crate::{Entry, Error, FsyncMode, Position};
-use files::Files;
-use index::Index;
-pub(crate) use record::{Kind, Record};
-use writer::{Shared, Submission, Work};
+use crate::recovery::manifest_copy::WalEnd;
+use crate::{Error, FsyncMode, WalEntry, WalPosition};
+use files::WalFileSystem;
+use index::WalIndex;
+pub(crate) use record::{RecordHeader, RecordKind};
+use writer::{SharedState, WalOperation, WalRequest};
 
 /// Called once with the result of an append. It must not block on the WAL.
-pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
+pub type AppendCallback = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 /// Receives entries in WAL order after they are durable.
-pub trait Sink: Send + 'static {
+pub trait EntryApplier: Send + 'static {
     /// Applies an entry. An error is returned to the caller that appended the entry.
-    fn apply(&mut self, entry: &Entry) -> Result<(), Error>;
+    fn apply(&mut self, entry: &WalEntry) -> Result<(), Error>;
 }
 
 /// WAL settings.
 #[derive(Clone)]
-pub struct LogConfig {
+pub struct WalConfig {
     /// Directory of the segments.
     pub dir: PathBuf,
     /// When to fsync.
@@ -54,14 +54,14 @@ pub struct LogConfig {
 }
 
 /// A running WAL that accepts writes.
-pub struct Log {
-    shared: Arc<Shared>,
+pub struct Wal {
+    shared: Arc<SharedState>,
     threads: parking_lot::Mutex<Vec<std::thread::JoinHandle<()>>>,
 }
 
 /// The result of trimming the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trimmed {
+pub struct TrimStats {
     /// The number of segments removed.
     pub removed: usize,
     /// The size of the segments that are kept only for lagging replicas.
@@ -69,43 +69,43 @@ pub struct Trimmed {
 }
 
 /// For each shard, the last entry that is flushed locally and the last entry that all other replicas have.
-type Asked = HashMap<ShardId, (Option<Seq>, Option<Seq>)>;
+type TrimPoints = HashMap<ShardId, (Option<Seq>, Option<Seq>)>;
 
 /// When to verify the checksums in closed segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checked {
+pub(crate) enum VerifyMode {
     /// When the WAL is opened.
-    Now,
+    OnOpen,
     /// When the entries are read. A segment without a valid summary is still verified on open.
-    WhenRead,
+    OnRead,
 }
 
 /// A WAL that has been scanned and indexed, but does not accept writes yet.
-pub struct Opened {
-    config: LogConfig,
-    files: Arc<dyn Files>,
-    index: Index,
-    segments: Vec<segment::Segment>,
+pub struct RecoveredWal {
+    config: WalConfig,
+    files: Arc<dyn WalFileSystem>,
+    index: WalIndex,
+    segments: Vec<segment::SegmentFile>,
     /// Length of the prefix of the last segment that a later record proves to be durable.
     synced_len: u64,
 }
 
-impl Opened {
+impl RecoveredWal {
     /// Verifies all segments and indexes the valid entries, ignoring a torn tail.
-    pub fn open(config: LogConfig, files: Arc<dyn Files>) -> Result<Self, Error> {
-        Self::open_checking(config, files, Checked::Now)
+    pub fn open(config: WalConfig, files: Arc<dyn WalFileSystem>) -> Result<Self, Error> {
+        Self::open_with_verify_mode(config, files, VerifyMode::OnOpen)
     }
 
     /// Like [`RecoveredWal::open`], but can defer the verification of closed segments.
-    pub(crate) fn open_checking(
-        config: LogConfig,
-        files: Arc<dyn Files>,
-        checked: Checked,
+    pub(crate) fn open_with_verify_mode(
+        config: WalConfig,
+        files: Arc<dyn WalFileSystem>,
+        verify_mode: VerifyMode,
     ) -> Result<Self, Error> {
         files.create_dir(&config.dir)?;
-        let mut index = Index::default();
+        let mut index = WalIndex::default();
         let mut segments = segment::list(&*files, &config.dir)?;
-        let scanned = segment::scan_all(&*files, &segments, checked)?;
+        let scanned = segment::scan_all(&*files, &segments, verify_mode)?;
         let last_records = scanned.last().map_or(&[][..], |last| &last.records);
         let synced_len =
             last_records.iter().rfind(|record| record.after_sync).map_or(0, |record| record.offset);
@@ -114,7 +114,7 @@ impl Opened {
             for record in &scanned.records {
                 index
                     .replay(segment.number, record)
-                    .map_err(|why| segment::damaged(&segment.path, record.offset, &why))?;
+                    .map_err(|reason| segment::corruption_error(&segment.path, record.offset, &reason))?;
             }
         }
         Ok(Self { config, files, index, segments, synced_len })
@@ -126,22 +126,24 @@ impl Opened {
     }
 
     /// Returns an error if the WAL ends before `expected_end`, the position that the ledger records.
-    pub(crate) fn check_end(&self, reached: LogEnd) -> Result<(), Error> {
+    pub(crate) fn check_end(&self, expected_end: WalEnd) -> Result<(), Error> {
         let last = self.segments.last().map_or(0, |segment| segment.number);
-        let len = self.segments.iter().find(|segment| segment.number == reached.segment);
-        let path = segment::path(&self.config.dir, reached.segment);
+        let len = self.segments.iter().find(|segment| segment.number == expected_end.segment);
+        let path = segment::path(&self.config.dir, expected_end.segment);
         match len.map(|segment| segment.len) {
-            _ if last < reached.segment => Err(segment::damaged(&path, 0, "the segment is missing")),
-            Some(len) if len < reached.len => {
-                let why = format!("the file ends here, and had {} bytes that were synced", reached.len);
-                Err(segment::damaged(&path, len, &why))
+            _ if last < expected_end.segment => {
+                Err(segment::corruption_error(&path, 0, "the segment is missing"))
+            }
+            Some(len) if len < expected_end.len => {
+                let reason = format!("the file is truncated; {} bytes had been synced", expected_end.len);
+                Err(segment::corruption_error(&path, len, &reason))
             }
             _ => Ok(()),
         }
     }
 
     /// Returns the sequence number of a shard's last entry.
-    pub fn last(&self, shard: ShardId) -> Seq {
+    pub fn last_seq(&self, shard: ShardId) -> Seq {
         self.index.last(shard).seq
     }
 
@@ -152,13 +154,13 @@ impl Opened {
 
     /// Returns whether the WAL has at least one entry after `seq`, and none of those entries has been
     /// trimmed.
-    pub fn reaches_back_to(&self, shard: ShardId, seq: Seq) -> bool {
-        self.index.places(shard, seq, 1).is_some_and(|places| !places.is_empty())
+    pub fn has_entries_after(&self, shard: ShardId, seq: Seq) -> bool {
+        self.index.locations(shard, seq, 1).is_some_and(|locations| !locations.is_empty())
     }
 
     /// Sets the position up to which a shard's entries are flushed. Fails if the entries that follow it have
     /// been trimmed.
-    pub fn set_base(&mut self, shard: ShardId, base: Position) -> Result<(), Error> {
+    pub fn set_base(&mut self, shard: ShardId, base: WalPosition) -> Result<(), Error> {
         self.index.set_base(shard, base)
     }
 
@@ -168,36 +170,36 @@ impl Opened {
     }
 
     /// Removes a deleted shard from the WAL index.
-    pub fn forget(&mut self, shard: ShardId) {
-        self.index.forget(shard);
+    pub fn remove_shard(&mut self, shard: ShardId) {
+        self.index.remove_shard(shard);
     }
 
     /// Returns a shard's last entry and the total size of its entries after `after`. Returns `(after, 0)` if
     /// there are none.
-    pub(crate) fn unread(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
-        let places = self.index.places_after(shard, after).into_iter().flatten();
-        places.fold((after, 0), |(last, bytes), place| (last.next(), bytes + u64::from(place.len)))
+    pub(crate) fn replay_extent(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
+        let locations = self.index.locations_after(shard, after).into_iter().flatten();
+        locations.fold((after, 0), |(last, bytes), location| (last.next(), bytes + u64::from(location.len)))
     }
 
     /// Starts the writer and applier threads, after which the WAL accepts writes.
-    pub fn start(self, sink: Box<dyn Sink>) -> Result<Log, Error> {
+    pub fn start(self, applier: Box<dyn EntryApplier>) -> Result<Wal, Error> {
         let Self { config, files, index, segments, synced_len } = self;
-        let (shared, threads) = writer::start(config, files, index, segments, synced_len, sink)?;
-        Ok(Log { shared, threads: parking_lot::Mutex::new(threads) })
+        let (shared, threads) = writer::start(config, files, index, segments, synced_len, applier)?;
+        Ok(Wal { shared, threads: parking_lot::Mutex::new(threads) })
     }
 }
 
-impl Log {
+impl Wal {
     /// Appends entries. The receiver resolves when they are durable and applied.
-    pub fn append(&self, entries: Vec<Entry>) -> oneshot::Receiver<Result<(), Error>> {
-        self.submit(Work::Entries(entries))
+    pub fn append(&self, entries: Vec<WalEntry>) -> oneshot::Receiver<Result<(), Error>> {
+        self.submit(WalOperation::Entries(entries))
     }
 
     /// Like [`Wal::append`], but does not wake the writer, so the write may not start until the next
     /// [`Wal::wake`]. `callback` runs on a WAL thread, or on the calling thread if the WAL has closed or
     /// failed.
-    pub fn append_later(&self, entries: Vec<Entry>, done: Done) {
-        self.shared.push(Submission { work: Work::Entries(entries), done });
+    pub fn append_deferred(&self, entries: Vec<WalEntry>, callback: AppendCallback) {
+        self.shared.push(WalRequest { operation: WalOperation::Entries(entries), callback });
     }
 
     /// Wakes the writer to process the queued appends.
@@ -206,36 +208,41 @@ impl Log {
     }
 
     /// Appends entries, and waits until they are durable and applied.
-    pub fn append_and_wait(&self, entries: Vec<Entry>) -> Result<(), Error> {
-        wait(self.append(entries))
+    pub fn append_and_wait(&self, entries: Vec<WalEntry>) -> Result<(), Error> {
+        wait_for_result(self.append(entries))
     }
 
     /// Writes a control record, and waits until it is durable and the index is updated.
-    pub(crate) fn control(&self, kind: Kind, shard: ShardId, position: Position) -> Result<(), Error> {
-        wait(self.submit(Work::Control(kind, shard, position)))
+    pub(crate) fn write_control(
+        &self,
+        kind: RecordKind,
+        shard: ShardId,
+        position: WalPosition,
+    ) -> Result<(), Error> {
+        wait_for_result(self.submit(WalOperation::Control(kind, shard, position)))
     }
 
     /// Makes all earlier appends durable regardless of the fsync mode, and waits until they are applied.
     pub fn sync(&self) -> Result<(), Error> {
-        wait(self.submit(Work::Sync))
+        wait_for_result(self.submit(WalOperation::Sync))
     }
 
     /// Like [`Wal::sync`], but also starts a new segment, so that the current one can be trimmed.
     pub fn roll(&self) -> Result<(), Error> {
-        wait(self.submit(Work::Roll))
+        wait_for_result(self.submit(WalOperation::Roll))
     }
 
-    fn submit(&self, work: Work) -> oneshot::Receiver<Result<(), Error>> {
-        let (done, waiting) = oneshot::channel();
+    fn submit(&self, work: WalOperation) -> oneshot::Receiver<Result<(), Error>> {
+        let (sender, receiver) = oneshot::channel();
         // The caller may have dropped the receiver.
-        let done: Done = Box::new(move |result| drop(done.send(result)));
-        self.shared.push(Submission { work, done });
+        let callback: AppendCallback = Box::new(move |result| drop(sender.send(result)));
+        self.shared.push(WalRequest { operation: work, callback });
         self.shared.wake();
-        waiting
+        receiver
     }
 
     /// Returns the position of a shard's last durable entry.
-    pub fn position(&self, shard: ShardId) -> Position {
+    pub fn position(&self, shard: ShardId) -> WalPosition {
         self.shared.index.read().last(shard)
     }
 
@@ -246,11 +253,16 @@ impl Log {
 
     /// Returns a shard's entries after `after`, up to `max_bytes` but at least one if any exist. Returns
     /// `None` if some of them have been trimmed.
-    pub fn entries(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Result<Option<Vec<Entry>>, Error> {
+    pub fn entries(
+        &self,
+        shard: ShardId,
+        after: Seq,
+        max_bytes: usize,
+    ) -> Result<Option<Vec<WalEntry>>, Error> {
         // Trimming removes files under this lock, so the locations stay valid while it is held.
         let index = self.shared.index.read();
-        let Some(places) = index.places(shard, after, max_bytes) else { return Ok(None) };
-        segment::entries(&*self.shared.files, &self.shared.config.dir, shard, &places).map(Some)
+        let Some(locations) = index.locations(shard, after, max_bytes) else { return Ok(None) };
+        segment::read_entries(&*self.shared.files, &self.shared.config.dir, shard, &locations).map(Some)
     }
 
     /// Removes the oldest segments whose entries are no longer needed by any shard.
@@ -261,59 +273,74 @@ impl Log {
     /// replicas.
     pub fn trim(
         &self,
-        keep: usize,
-        done: &dyn Fn(ShardId) -> Option<Seq>,
-        wanted: &dyn Fn(ShardId) -> Option<Seq>,
-    ) -> Result<Trimmed, Error> {
-        let asked = self.ask(done, wanted);
+        max_kept: usize,
+        flushed: &dyn Fn(ShardId) -> Option<Seq>,
+        replicated: &dyn Fn(ShardId) -> Option<Seq>,
+    ) -> Result<TrimStats, Error> {
+        let trim_points = self.collect_trim_points(flushed, replicated);
         let mut index = self.shared.index.write();
         // List the segments under the lock, because a concurrent trim may have removed some.
-        let (removed, trimmed) = self.spare(&index, keep, &asked);
+        let (removed, stats) = self.removable_segments(&index, max_kept, &trim_points);
         if let Some(through) = removed.last() {
             index.trim(*through);
             self.shared.remove_segments(&removed)?;
         }
-        Ok(trimmed)
+        Ok(stats)
     }
 
     /// Returns what [`Wal::trim`] would do, without removing anything.
-    pub fn would_trim(
+    pub fn preview_trim(
         &self,
-        keep: usize,
-        done: &dyn Fn(ShardId) -> Option<Seq>,
-        wanted: &dyn Fn(ShardId) -> Option<Seq>,
-    ) -> Trimmed {
-        let asked = self.ask(done, wanted);
-        self.spare(&self.shared.index.read(), keep, &asked).1
+        max_kept: usize,
+        flushed: &dyn Fn(ShardId) -> Option<Seq>,
+        replicated: &dyn Fn(ShardId) -> Option<Seq>,
+    ) -> TrimStats {
+        let trim_points = self.collect_trim_points(flushed, replicated);
+        self.removable_segments(&self.shared.index.read(), max_kept, &trim_points).1
     }
 
     /// Runs the callbacks without holding the index lock, because they may acquire locks that precede it in
     /// the lock order.
-    fn ask(&self, done: &dyn Fn(ShardId) -> Option<Seq>, wanted: &dyn Fn(ShardId) -> Option<Seq>) -> Asked {
+    fn collect_trim_points(
+        &self,
+        flushed: &dyn Fn(ShardId) -> Option<Seq>,
+        replicated: &dyn Fn(ShardId) -> Option<Seq>,
+    ) -> TrimPoints {
         let shards = self.shared.index.read().shards();
-        shards.into_iter().map(|shard| (shard, (done(shard), wanted(shard)))).collect()
+        shards.into_iter().map(|shard| (shard, (flushed(shard), replicated(shard)))).collect()
     }
 
     /// Returns the numbers of the segments that can be removed, and the resulting statistics.
-    fn spare(&self, index: &Index, keep: usize, asked: &Asked) -> (Vec<u64>, Trimmed) {
-        let of = |shard: ShardId| asked.get(&shard).copied().unwrap_or((Some(Seq(0)), None));
+    fn removable_segments(
+        &self,
+        index: &WalIndex,
+        max_kept: usize,
+        trim_points: &TrimPoints,
+    ) -> (Vec<u64>, TrimStats) {
+        let points_for = |shard: ShardId| trim_points.get(&shard).copied().unwrap_or((Some(Seq(0)), None));
         let closed = self.shared.closed_segments();
-        let mut spare: Vec<u64> =
-            closed.into_iter().take_while(|segment| index.is_done(*segment, &|shard| of(shard).0)).collect();
-        let too_many = spare.len().saturating_sub(keep);
-        let sent = spare.iter().take_while(|segment| index.is_done(**segment, &|shard| of(shard).1)).count();
-        let kept = spare.split_off(sent.max(too_many));
-        let trimmed = Trimmed { removed: spare.len(), kept_bytes: self.shared.bytes_of(&kept) };
-        (spare, trimmed)
+        let mut removable: Vec<u64> = closed
+            .into_iter()
+            .take_while(|segment| index.is_segment_obsolete(*segment, &|shard| points_for(shard).0))
+            .collect();
+        let excess = removable.len().saturating_sub(max_kept);
+        let replicated_count = removable
+            .iter()
+            .take_while(|segment| index.is_segment_obsolete(**segment, &|shard| points_for(shard).1))
+            .count();
+        let kept = removable.split_off(replicated_count.max(excess));
+        let stats = TrimStats { removed: removable.len(), kept_bytes: self.shared.segment_bytes(&kept) };
+        (removable, stats)
     }
 
     /// Returns the shards that have entries after `flushed(shard)` in the oldest closed segment.
-    pub fn pinning(&self, done: &dyn Fn(ShardId) -> Option<Seq>) -> Vec<ShardId> {
+    pub fn shards_pinning_oldest_segment(&self, flushed: &dyn Fn(ShardId) -> Option<Seq>) -> Vec<ShardId> {
         let closed = self.shared.closed_segments();
         let Some(oldest) = closed.first() else { return Vec::new() };
-        let held = self.shared.index.read().held_by(*oldest);
-        held.into_iter()
-            .filter(|(shard, last)| done(*shard).is_some_and(|done| *last > done))
+        let last_entries = self.shared.index.read().last_entries_through(*oldest);
+        last_entries
+            .into_iter()
+            .filter(|(shard, last)| flushed(*shard).is_some_and(|flushed_seq| *last > flushed_seq))
             .map(|(shard, _)| shard)
             .collect()
     }
@@ -324,7 +351,7 @@ impl Log {
     }
 
     /// Returns the end of the WAL. It is guaranteed to be durable only after the next [`Wal::sync`].
-    pub(crate) fn end(&self) -> LogEnd {
+    pub(crate) fn end(&self) -> WalEnd {
         self.shared.end()
     }
 
@@ -353,25 +380,25 @@ impl Log {
         self.shared.close();
         for thread in self.threads.lock().drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread of the log panicked");
+                tracing::error!("WAL thread panicked");
             }
         }
     }
 }
 
-impl Drop for Log {
+impl Drop for Wal {
     fn drop(&mut self) {
         self.close();
     }
 }
 
-fn wait(mut waiting: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> {
-    let gone = || Err(Error::Closed("the log's thread has ended".to_owned()));
+fn wait_for_result(mut receiver: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> {
+    let writer_exited = || Err(Error::Closed("the WAL thread has exited".to_owned()));
     loop {
         // Not `blocking_recv`, which panics on a thread of an async runtime.
-        match waiting.try_recv() {
-            Ok(done) => return done,
-            Err(oneshot::error::TryRecvError::Closed) => return gone(),
+        match receiver.try_recv() {
+            Ok(result) => return result,
+            Err(oneshot::error::TryRecvError::Closed) => return writer_exited(),
             Err(oneshot::error::TryRecvError::Empty) => {
                 std::thread::park_timeout(std::time::Duration::from_micros(200))
             }
@@ -380,7 +407,7 @@ fn wait(mut waiting: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> 
 }
 
 /// The WAL index, shared between readers and the writer.
-type SharedIndex = RwLock<Index>;
+type SharedIndex = RwLock<WalIndex>;
 
 /// Returns the WAL directory of a store.
 pub fn directory(store: &Path) -> PathBuf {

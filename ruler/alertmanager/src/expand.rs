@@ -1,13 +1,13 @@
 //! Expands environment variables in external label values, such as `replica: ${HOSTNAME}`.
 
 /// Replaces `$NAME` and `${NAME}` with the result of `lookup`, and `$$` with `$`.
-pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> String) -> String {
+pub(crate) fn expand_variables(text: &str, lookup: impl Fn(&str) -> String) -> String {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('$') {
         out.push_str(before);
-        let (value, tail) = match named(after) {
+        let (value, tail) = match split_variable_name(after) {
             Some(("$", tail)) => ("$".to_owned(), tail),
-            Some((name, tail)) => (variable(name), tail),
+            Some((name, tail)) => (lookup(name), tail),
             None => ("$".to_owned(), after),
         };
         out.push_str(&value);
@@ -17,7 +17,7 @@ pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> String) -> String {
 }
 
 /// Splits the text after a `$` into the variable name and the remainder.
-fn named(text: &str) -> Option<(&str, &str)> {
+fn split_variable_name(text: &str) -> Option<(&str, &str)> {
     if let Some(tail) = text.strip_prefix('$') {
         return Some(("$", tail));
     }
@@ -33,8 +33,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_named_in_both_forms() {
-        let expand = |text: &str| expand(text, |name| format!("<{name}>"));
+    fn expands_plain_and_braced_variables() {
+        let expand = |text: &str| expand_variables(text, |name| format!("<{name}>"));
         assert_eq!(expand("a-$HOST-${ZONE}b$$c"), "a-<HOST>-<ZONE>b$c");
         assert_eq!(expand("5 $ and ${"), "5 $ and ${");
     }

@@ -26,5 +26,5 @@ mod sender;
 
 pub use config::{Config, ConfigError};
 pub use notification::Notification;
-pub use send_queue::Options;
-pub use sender::{Alertmanager, Alertmanagers, Sender};
+pub use send_queue::QueueOptions;
+pub use sender::{AlertSender, AlertmanagerList, AlertmanagerTarget};

@@ -8,20 +8,20 @@ use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::{Metrics, latency_histogram};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Labels {
+struct TargetLabels {
     alertmanager: String,
 }
 
 /// The metrics of the sender.
 #[derive(Clone, Debug)]
 pub(crate) struct NotifierMetrics {
-    sent: Family<Labels, Counter>,
-    errors: Family<Labels, Counter>,
-    dropped: Family<Labels, Counter>,
-    waiting: Family<Labels, Gauge>,
-    latency: Family<Labels, Histogram, fn() -> Histogram>,
-    pub(crate) capacity: Gauge,
-    pub(crate) active: Gauge,
+    sent: Family<TargetLabels, Counter>,
+    errors: Family<TargetLabels, Counter>,
+    dropped: Family<TargetLabels, Counter>,
+    queue_length: Family<TargetLabels, Gauge>,
+    latency: Family<TargetLabels, Histogram, fn() -> Histogram>,
+    pub(crate) queue_capacity: Gauge,
+    pub(crate) active_alertmanagers: Gauge,
 }
 
 /// The metrics of one Alertmanager.
@@ -30,7 +30,7 @@ pub(crate) struct TargetMetrics {
     pub(crate) sent: Counter,
     pub(crate) errors: Counter,
     pub(crate) dropped: Counter,
-    pub(crate) waiting: Gauge,
+    pub(crate) queue_length: Gauge,
     pub(crate) latency: Histogram,
 }
 
@@ -38,54 +38,53 @@ impl NotifierMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         Self {
             sent: metrics
-                .family("prometheus_notifications_sent_total", "Alerts that an Alertmanager has taken"),
+                .family("prometheus_notifications_sent_total", "Alerts that an Alertmanager accepted"),
             errors: metrics.family(
                 "prometheus_notifications_errors_total",
-                "Alerts in requests to an Alertmanager that failed",
+                "Alerts in failed requests to an Alertmanager",
             ),
             dropped: metrics.family(
                 "prometheus_notifications_dropped_total",
-                "Alerts that an Alertmanager did not get: the request failed, or the queue was full",
+                "Alerts that were not delivered to an Alertmanager because the request failed or the \
+                 queue was full",
             ),
-            waiting: metrics.family(
-                "prometheus_notifications_queue_length",
-                "Alerts that wait to be sent to an Alertmanager",
-            ),
+            queue_length: metrics
+                .family("prometheus_notifications_queue_length", "Alerts queued for an Alertmanager"),
             latency: metrics.family_with(
                 "prometheus_notifications_latency_seconds",
-                "How long requests to an Alertmanager took that succeeded",
+                "Latency of successful requests to an Alertmanager",
                 latency_histogram,
             ),
-            capacity: metrics.gauge(
+            queue_capacity: metrics.gauge(
                 "prometheus_notifications_queue_capacity",
-                "The most alerts that wait for one Alertmanager",
+                "Maximum number of queued alerts per Alertmanager",
             ),
-            active: metrics.gauge(
+            active_alertmanagers: metrics.gauge(
                 "prometheus_notifications_alertmanagers_discovered",
-                "Alertmanagers to which alerts are sent",
+                "Alertmanagers that currently receive alerts",
             ),
         }
     }
 
     /// Returns the metrics of the Alertmanager at `url`, creating them if needed.
     pub(crate) fn for_target(&self, url: &str) -> TargetMetrics {
-        let labels = Labels { alertmanager: url.to_owned() };
+        let labels = TargetLabels { alertmanager: url.to_owned() };
         TargetMetrics {
             sent: self.sent.get_or_create_owned(&labels),
             errors: self.errors.get_or_create_owned(&labels),
             dropped: self.dropped.get_or_create_owned(&labels),
-            waiting: self.waiting.get_or_create_owned(&labels),
+            queue_length: self.queue_length.get_or_create_owned(&labels),
             latency: self.latency.get_or_create_owned(&labels),
         }
     }
 
     /// Removes the metrics of an Alertmanager that no longer receives alerts.
-    pub(crate) fn forget(&self, url: &str) {
-        let labels = Labels { alertmanager: url.to_owned() };
+    pub(crate) fn remove_target(&self, url: &str) {
+        let labels = TargetLabels { alertmanager: url.to_owned() };
         self.sent.remove(&labels);
         self.errors.remove(&labels);
         self.dropped.remove(&labels);
-        self.waiting.remove(&labels);
+        self.queue_length.remove(&labels);
         self.latency.remove(&labels);
     }
 }

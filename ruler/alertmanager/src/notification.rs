@@ -2,14 +2,14 @@
 
 use reqwest::Url;
 use serde::Serialize;
-use tricord_model::{Tenant, moment};
+use tricord_model::{Tenant, format_timestamp};
 use tricord_relabel::LabelSet;
 
 use crate::http::has_valid_escapes;
 
 /// The latest timestamp that is sent, at the end of the year 9999. Alertmanager rejects the entire batch if
 /// one timestamp is invalid.
-const LAST_MS: i64 = 253_402_207_200_000;
+const MAX_TIMESTAMP_MS: i64 = 253_402_207_200_000;
 
 /// Reserved label that separates tenants in Alertmanager, which identifies an alert only by its labels.
 const TENANT_LABEL: &str = "tricord_tenant";
@@ -67,21 +67,23 @@ struct PostableAlert<'a> {
 }
 
 /// Encodes alerts as a JSON request body.
-pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notification>) -> Result<Vec<u8>, String> {
-    let time = |ms: i64| (1..=LAST_MS).contains(&ms).then(|| moment(ms));
-    let posted = notices.into_iter().map(|notice| PostableAlert {
-        labels: &notice.labels,
-        annotations: &notice.annotations,
-        starts_at: time(notice.starts_at_ms),
-        ends_at: time(notice.ends_at_ms),
-        generator_url: link(&notice.generator_url),
+pub(crate) fn encode_body<'a>(
+    notifications: impl IntoIterator<Item = &'a Notification>,
+) -> Result<Vec<u8>, String> {
+    let format_time = |ms: i64| (1..=MAX_TIMESTAMP_MS).contains(&ms).then(|| format_timestamp(ms));
+    let alerts = notifications.into_iter().map(|notification| PostableAlert {
+        labels: &notification.labels,
+        annotations: &notification.annotations,
+        starts_at: format_time(notification.starts_at_ms),
+        ends_at: format_time(notification.ends_at_ms),
+        generator_url: sanitize_url(&notification.generator_url),
     });
-    serde_json::to_vec(&posted.collect::<Vec<_>>()).map_err(|error| error.to_string())
+    serde_json::to_vec(&alerts.collect::<Vec<_>>()).map_err(|error| error.to_string())
 }
 
 /// Normalizes a generator URL. Returns `None` if it is invalid, because Alertmanager would then reject the
 /// entire batch.
-fn link(text: &str) -> Option<String> {
+fn sanitize_url(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
     has_valid_escapes(url.path()).then(|| url.into())
 }
@@ -91,8 +93,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_body_is_what_the_api_asks_for() {
-        let notice = Notification {
+    fn body_matches_the_alertmanager_api() {
+        let notification = Notification {
             tenant: Tenant::default(),
             labels: LabelSet::from([("alertname".to_owned(), "Down".to_owned())]),
             annotations: LabelSet::from([("summary".to_owned(), "it is \"down\"".to_owned())]),
@@ -100,7 +102,7 @@ mod tests {
             ends_at_ms: 1_700_000_240_123,
             generator_url: "http://tricord/graph?g0.expr=up%20%3D%3D%200&g0.tab=1".to_owned(),
         };
-        let body = String::from_utf8(body([&notice]).unwrap()).unwrap();
+        let body = String::from_utf8(encode_body([&notification]).unwrap()).unwrap();
         assert_eq!(
             body,
             "[{\"labels\":{\"alertname\":\"Down\"},\"annotations\":{\"summary\":\"it is \\\"down\\\"\"},\
@@ -110,15 +112,19 @@ mod tests {
     }
 
     #[test]
-    fn what_would_cost_the_whole_batch_is_left_out() {
-        for wrong in ["", "graph", "http://host/%zz", "http://host:port/"] {
-            let notice = Notification {
-                generator_url: wrong.to_owned(),
+    fn omits_fields_that_would_fail_the_batch() {
+        for invalid in ["", "graph", "http://host/%zz", "http://host:port/"] {
+            let notification = Notification {
+                generator_url: invalid.to_owned(),
                 ends_at_ms: i64::MAX,
                 ..Notification::default()
             };
-            assert_eq!(body([&notice]).unwrap(), b"[{\"labels\":{},\"annotations\":{}}]", "{wrong}");
+            assert_eq!(
+                encode_body([&notification]).unwrap(),
+                b"[{\"labels\":{},\"annotations\":{}}]",
+                "{invalid}"
+            );
         }
-        assert_eq!(link("http://host/a b?q={x=\"y\"}").unwrap(), "http://host/a%20b?q={x=%22y%22}");
+        assert_eq!(sanitize_url("http://host/a b?q={x=\"y\"}").unwrap(), "http://host/a%20b?q={x=%22y%22}");
     }
 }

@@ -17,15 +17,15 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tricord_alertmanager::{Config, Notification, Options, Sender};
+use tricord_alertmanager::{AlertSender, Config, Notification, QueueOptions};
 use tricord_runtime::{Metrics, Shutdown};
 
 /// Generous timeout for steps that should complete immediately, even on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
-const API: &str = "/api/v2/alerts";
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const ALERTS_PATH: &str = "/api/v2/alerts";
 
 #[derive(Debug, PartialEq)]
-struct Got {
+struct ReceivedRequest {
     alerts: Vec<String>,
     authorization: Option<String>,
 }
@@ -37,103 +37,113 @@ async fn serve(router: Router) -> String {
     format!("http://{address}")
 }
 
-fn got(headers: &HeaderMap, alerts: &[Value]) -> Got {
+fn parse_request(headers: &HeaderMap, alerts: &[Value]) -> ReceivedRequest {
     let name = |alert: &Value| alert["labels"]["alertname"].as_str().unwrap().to_owned();
     let authorization = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap().to_owned());
-    Got { alerts: alerts.iter().map(name).collect(), authorization }
+    ReceivedRequest { alerts: alerts.iter().map(name).collect(), authorization }
 }
 
 /// A mock Alertmanager that reports each request to `request_tx` and consumes one permit before it responds.
-fn taking(tell: UnboundedSender<Got>, permits: Arc<Semaphore>) -> Router {
-    let take = move |headers: HeaderMap, Json(alerts): Json<Vec<Value>>| async move {
-        tell.send(got(&headers, &alerts)).unwrap();
+fn recording_router(request_tx: UnboundedSender<ReceivedRequest>, permits: Arc<Semaphore>) -> Router {
+    let handler = move |headers: HeaderMap, Json(alerts): Json<Vec<Value>>| async move {
+        request_tx.send(parse_request(&headers, &alerts)).unwrap();
         permits.acquire().await.unwrap().forget();
         StatusCode::OK
     };
-    Router::new().route(API, post(take))
+    Router::new().route(ALERTS_PATH, post(handler))
 }
 
-async fn alertmanager(permits: usize) -> (String, UnboundedReceiver<Got>, Arc<Semaphore>) {
-    let (tell, told) = unbounded_channel();
+async fn start_alertmanager(permits: usize) -> (String, UnboundedReceiver<ReceivedRequest>, Arc<Semaphore>) {
+    let (request_tx, requests) = unbounded_channel();
     let permits = Arc::new(Semaphore::new(permits));
-    (serve(taking(tell, permits.clone())).await, told, permits)
+    (serve(recording_router(request_tx, permits.clone())).await, requests, permits)
 }
 
-async fn next(told: &mut UnboundedReceiver<Got>) -> String {
-    timeout(LIMIT, told.recv()).await.expect("a request").expect("a server").alerts.join(" ")
+async fn next_batch(requests: &mut UnboundedReceiver<ReceivedRequest>) -> String {
+    timeout(TEST_TIMEOUT, requests.recv()).await.expect("a request").expect("a server").alerts.join(" ")
 }
 
 fn config(urls: &[&str]) -> Config {
     // Fails harmlessly if another test has already installed the provider.
-    let _ = tricord_auth::crypto().install_default();
+    let _ = tricord_auth::crypto_provider().install_default();
     let mut config = Config::default();
     urls.iter().for_each(|url| config.add_url(url).unwrap());
     config
 }
 
 fn alerts(names: impl IntoIterator<Item = u32>) -> Vec<Notification> {
-    let notice = |name: u32| Notification {
+    let notification = |name: u32| Notification {
         labels: [("alertname".to_owned(), name.to_string())].into(),
         ..Notification::default()
     };
-    names.into_iter().map(notice).collect()
+    names.into_iter().map(notification).collect()
 }
 
-fn run(sender: &Sender, shutdown: &Shutdown) -> JoinHandle<()> {
+fn spawn_sender(sender: &AlertSender, shutdown: &Shutdown) -> JoinHandle<()> {
     let (sender, shutdown) = (sender.clone(), shutdown.clone());
     tokio::spawn(async move { sender.run(shutdown).await })
 }
 
-async fn end(running: JoinHandle<()>, shutdown: &Shutdown) {
+async fn stop_sender(running: JoinHandle<()>, shutdown: &Shutdown) {
     shutdown.trigger();
-    timeout(LIMIT, running).await.expect("an end").unwrap();
+    timeout(TEST_TIMEOUT, running).await.expect("the sender should stop before the timeout").unwrap();
 }
 
 #[track_caller]
-fn assert_counted(metrics: &Metrics, url: &str, expected: &[(&str, u64)]) {
+fn assert_metrics(metrics: &Metrics, url: &str, expected: &[(&str, u64)]) {
     let text = metrics.encode();
     for (name, value) in expected {
-        let line = format!("prometheus_notifications_{name}{{alertmanager=\"{url}{API}\"}} {value}\n");
+        let line =
+            format!("prometheus_notifications_{name}{{alertmanager=\"{url}{ALERTS_PATH}\"}} {value}\n");
         assert!(text.contains(&line), "no {line}{text}");
     }
 }
 
 #[tokio::test]
-async fn a_slow_one_gets_all_in_order_and_holds_up_nobody() {
-    let (quick, mut quick_told, _) = alertmanager(100).await;
-    let (slow, mut slow_told, permits) = alertmanager(0).await;
+async fn slow_alertmanager_gets_all_alerts_in_order_without_delaying_others() {
+    let (fast, mut fast_requests, _) = start_alertmanager(100).await;
+    let (slow, mut slow_requests, permits) = start_alertmanager(0).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
-    let sender = Sender::new(Options { batch_size: 3, drain: LIMIT, ..Options::default() }, &metrics);
-    sender.apply(config(&[&slow, &quick]));
-    let known = serde_json::to_value(sender.alertmanagers()).unwrap();
-    assert_eq!(known["activeAlertmanagers"][1]["url"], format!("{quick}{API}"));
-    assert_eq!(known["droppedAlertmanagers"], serde_json::json!([]));
+    let sender = AlertSender::new(
+        QueueOptions { batch_size: 3, drain_timeout: TEST_TIMEOUT, ..QueueOptions::default() },
+        &metrics,
+    );
+    sender.apply(config(&[&slow, &fast]));
+    let listing = serde_json::to_value(sender.alertmanagers()).unwrap();
+    assert_eq!(listing["activeAlertmanagers"][1]["url"], format!("{fast}{ALERTS_PATH}"));
+    assert_eq!(listing["droppedAlertmanagers"], serde_json::json!([]));
 
     sender.send(alerts(0..5));
     sender.send(alerts(5..8));
-    let running = run(&sender, &shutdown);
+    let running = spawn_sender(&sender, &shutdown);
     for batch in ["0 1 2", "3 4 5", "6 7"] {
-        assert_eq!(next(&mut quick_told).await, batch);
+        assert_eq!(next_batch(&mut fast_requests).await, batch);
     }
-    assert_eq!(next(&mut slow_told).await, "0 1 2");
-    assert_counted(&metrics, &slow, &[("queue_length", 5), ("sent_total", 0)]);
+    assert_eq!(next_batch(&mut slow_requests).await, "0 1 2");
+    assert_metrics(&metrics, &slow, &[("queue_length", 5), ("sent_total", 0)]);
 
     // Alerts that are queued at shutdown are still sent.
     shutdown.trigger();
     permits.add_permits(100);
-    end(running, &shutdown).await;
-    assert_eq!([next(&mut slow_told).await, next(&mut slow_told).await], ["3 4 5", "6 7"]);
-    for url in [&quick, &slow] {
-        assert_counted(&metrics, url, &[("queue_length", 0), ("sent_total", 8), ("dropped_total", 0)]);
+    stop_sender(running, &shutdown).await;
+    assert_eq!(
+        [next_batch(&mut slow_requests).await, next_batch(&mut slow_requests).await],
+        ["3 4 5", "6 7"]
+    );
+    for url in [&fast, &slow] {
+        assert_metrics(&metrics, url, &[("queue_length", 0), ("sent_total", 8), ("dropped_total", 0)]);
     }
 }
 
 #[tokio::test]
-async fn who_does_not_answer_delays_the_end_only_so_long() {
-    let (url, mut told, _permits) = alertmanager(0).await;
+async fn drain_timeout_limits_shutdown_with_unresponsive_alertmanager() {
+    let (url, mut requests, _permits) = start_alertmanager(0).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
     let drain = Duration::from_millis(50);
-    let sender = Sender::new(Options { batch_size: 2, drain, ..Options::default() }, &metrics);
+    let sender = AlertSender::new(
+        QueueOptions { batch_size: 2, drain_timeout: drain, ..QueueOptions::default() },
+        &metrics,
+    );
     // Without the drain timeout, each request would block shutdown for an hour.
     let text = format!(
         "alerting: {{alertmanagers: [{{timeout: 1h, static_configs: [{{targets: ['{}']}}]}}]}}",
@@ -142,88 +152,97 @@ async fn who_does_not_answer_delays_the_end_only_so_long() {
     config(&[]);
     sender.apply(Config::parse(&text, Path::new("")).unwrap());
     sender.send(alerts(0..5));
-    let running = run(&sender, &shutdown);
-    assert_eq!(next(&mut told).await, "0 1");
-    end(running, &shutdown).await;
-    assert_counted(&metrics, &url, &[("sent_total", 0), ("dropped_total", 5), ("queue_length", 0)]);
+    let running = spawn_sender(&sender, &shutdown);
+    assert_eq!(next_batch(&mut requests).await, "0 1");
+    stop_sender(running, &shutdown).await;
+    assert_metrics(&metrics, &url, &[("sent_total", 0), ("dropped_total", 5), ("queue_length", 0)]);
 }
 
 #[tokio::test]
-async fn the_newest_alerts_stay_where_there_are_too_many() {
-    let (url, mut told, _) = alertmanager(100).await;
+async fn full_queue_drops_oldest_alerts() {
+    let (url, mut requests, _) = start_alertmanager(100).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
-    let sender = Sender::new(Options { queue_capacity: 3, ..Options::default() }, &metrics);
+    let sender = AlertSender::new(QueueOptions { queue_capacity: 3, ..QueueOptions::default() }, &metrics);
     sender.apply(config(&[&url]));
     sender.send(alerts(0..2));
     sender.send(alerts(2..4));
     // Applying a configuration with the same Alertmanager keeps the queued alerts.
     sender.apply(config(&[&url]));
-    let running = run(&sender, &shutdown);
-    assert_eq!(next(&mut told).await, "1 2 3");
+    let running = spawn_sender(&sender, &shutdown);
+    assert_eq!(next_batch(&mut requests).await, "1 2 3");
     sender.send(alerts(10..15));
-    assert_eq!(next(&mut told).await, "12 13 14");
-    end(running, &shutdown).await;
-    assert_counted(&metrics, &url, &[("sent_total", 6), ("dropped_total", 3)]);
+    assert_eq!(next_batch(&mut requests).await, "12 13 14");
+    stop_sender(running, &shutdown).await;
+    assert_metrics(&metrics, &url, &[("sent_total", 6), ("dropped_total", 3)]);
 }
 
 #[tokio::test]
-async fn who_is_no_longer_named_still_gets_what_waits() {
-    let (url, mut told, _) = alertmanager(100).await;
+async fn removed_alertmanager_still_gets_queued_alerts() {
+    let (url, mut requests, _) = start_alertmanager(100).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
-    let sender = Sender::new(Options::default(), &metrics);
+    let sender = AlertSender::new(QueueOptions::default(), &metrics);
     sender.apply(config(&[&url]));
     sender.send(alerts(0..2));
     sender.apply(Config::default());
     sender.send(alerts(2..4));
     assert!(sender.alertmanagers().active_alertmanagers.is_empty());
-    let running = run(&sender, &shutdown);
-    assert_eq!(next(&mut told).await, "0 1");
-    end(running, &shutdown).await;
-    assert!(told.try_recv().is_err());
+    let running = spawn_sender(&sender, &shutdown);
+    assert_eq!(next_batch(&mut requests).await, "0 1");
+    stop_sender(running, &shutdown).await;
+    assert!(requests.try_recv().is_err());
 }
 
 /// A server that redirects every request and reports its `Authorization` header to `request_tx`.
-fn leading(status: StatusCode, to: String, tell: UnboundedSender<Option<String>>) -> Router {
+fn redirecting_router(
+    status: StatusCode,
+    location: String,
+    request_tx: UnboundedSender<Option<String>>,
+) -> Router {
     Router::new().fallback(any(move |request: Request| async move {
         let authorization = request.headers().get(AUTHORIZATION);
-        tell.send(authorization.map(|value| value.to_str().unwrap().to_owned())).unwrap();
-        (status, [(LOCATION, to)])
+        request_tx.send(authorization.map(|value| value.to_str().unwrap().to_owned())).unwrap();
+        (status, [(LOCATION, location)])
     }))
 }
 
 #[tokio::test]
 async fn credentials_do_not_follow_redirects() {
-    let (tell, mut told) = unbounded_channel();
-    let (tell_hops, mut hops) = unbounded_channel();
+    let (request_tx, mut requests) = unbounded_channel();
+    let (hop_tx, mut hops) = unbounded_channel();
     // The target server redirects again, to itself. The credentials must not reappear on that second hop.
-    let there = taking(tell, Arc::new(Semaphore::new(1)));
-    let there = there.route("/moved", any(|| async { (StatusCode::PERMANENT_REDIRECT, [(LOCATION, API)]) }));
-    let there = serve(there).await;
-    let here = serve(leading(StatusCode::TEMPORARY_REDIRECT, format!("{there}/moved"), tell_hops)).await;
+    let target = recording_router(request_tx, Arc::new(Semaphore::new(1)));
+    let target =
+        target.route("/moved", any(|| async { (StatusCode::PERMANENT_REDIRECT, [(LOCATION, ALERTS_PATH)]) }));
+    let target = serve(target).await;
+    let redirector =
+        serve(redirecting_router(StatusCode::TEMPORARY_REDIRECT, format!("{target}/moved"), hop_tx)).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
-    let sender = Sender::new(Options::default(), &metrics);
-    sender.apply(config(&[&here.replace("http://", "http://ann:secret@")]));
+    let sender = AlertSender::new(QueueOptions::default(), &metrics);
+    sender.apply(config(&[&redirector.replace("http://", "http://ann:secret@")]));
     sender.send(alerts(0..2));
-    let running = run(&sender, &shutdown);
-    let came = timeout(LIMIT, told.recv()).await.unwrap().unwrap();
-    assert_eq!(came, Got { alerts: vec!["0".to_owned(), "1".to_owned()], authorization: None });
+    let running = spawn_sender(&sender, &shutdown);
+    let received = timeout(TEST_TIMEOUT, requests.recv()).await.unwrap().unwrap();
+    assert_eq!(
+        received,
+        ReceivedRequest { alerts: vec!["0".to_owned(), "1".to_owned()], authorization: None }
+    );
     assert_eq!(hops.recv().await.unwrap().as_deref(), Some("Basic YW5uOnNlY3JldA=="));
-    end(running, &shutdown).await;
-    assert_counted(&metrics, &here, &[("sent_total", 2)]);
+    stop_sender(running, &shutdown).await;
+    assert_metrics(&metrics, &redirector, &[("sent_total", 2)]);
     assert!(!metrics.encode().contains("secret"));
 }
 
 #[tokio::test]
-async fn a_redirect_that_would_send_nothing_is_an_error() {
-    let there = serve(Router::new().fallback(any(|| async { StatusCode::OK }))).await;
-    let (tell_hops, mut hops) = unbounded_channel();
-    let here = serve(leading(StatusCode::FOUND, there, tell_hops)).await;
+async fn redirect_that_changes_the_method_is_an_error() {
+    let target = serve(Router::new().fallback(any(|| async { StatusCode::OK }))).await;
+    let (hop_tx, mut hops) = unbounded_channel();
+    let redirector = serve(redirecting_router(StatusCode::FOUND, target, hop_tx)).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
-    let sender = Sender::new(Options::default(), &metrics);
-    sender.apply(config(&[&here]));
+    let sender = AlertSender::new(QueueOptions::default(), &metrics);
+    sender.apply(config(&[&redirector]));
     sender.send(alerts(0..2));
-    let running = run(&sender, &shutdown);
-    assert_eq!(timeout(LIMIT, hops.recv()).await.unwrap(), Some(None));
-    end(running, &shutdown).await;
-    assert_counted(&metrics, &here, &[("sent_total", 0), ("errors_total", 2), ("dropped_total", 2)]);
+    let running = spawn_sender(&sender, &shutdown);
+    assert_eq!(timeout(TEST_TIMEOUT, hops.recv()).await.unwrap(), Some(None));
+    stop_sender(running, &shutdown).await;
+    assert_metrics(&metrics, &redirector, &[("sent_total", 0), ("errors_total", 2), ("dropped_total", 2)]);
 }

@@ -9,7 +9,7 @@ use tricord_traceql::ast::Body;
 
 /// The query language of a rule expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Language {
+pub enum QueryLanguage {
     /// PromQL, for metrics.
     PromQl,
     /// LogQL, for logs.
@@ -18,7 +18,7 @@ pub enum Language {
     TraceQl,
 }
 
-impl Language {
+impl QueryLanguage {
     const ALL: [Self; 3] = [Self::PromQl, Self::LogQl, Self::TraceQl];
 
     /// Returns the value of the `language` field in rule files.
@@ -33,42 +33,42 @@ impl Language {
 
     /// Parses the value of the `language` field.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|language| language.as_str() == name)
     }
 }
 
 /// A validated rule expression. LogQL and TraceQL expressions are always metric queries.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Expression {
+pub struct RuleExpression {
     text: String,
-    language: Language,
+    language: QueryLanguage,
     /// The syntax tree, for PromQL only.
-    tree: Option<Expr>,
+    ast: Option<Expr>,
 }
 
-impl Expression {
+impl RuleExpression {
     /// Parses an expression. If `language` is `None`, tries PromQL, LogQL and TraceQL in that order and uses
     /// the first in which the text is a metric query. For example, `rate({app="a"}[5m])` is PromQL, and
     /// `rate({app="a"} |= "error" [5m])` is LogQL.
     ///
     /// # Errors
     /// The parser's error. If `language` is `None`, [`QueryLanguage::guess`] selects the parser.
-    pub fn read(text: &str, language: Option<Language>) -> Result<Self, String> {
-        let known = |language, tree| Self { text: text.to_owned(), language, tree };
+    pub fn parse(text: &str, language: Option<QueryLanguage>) -> Result<Self, String> {
+        let build = |language, ast| Self { text: text.to_owned(), language, ast };
         match language {
-            Some(Language::PromQl) => promql(text)
-                .map(|tree| known(Language::PromQl, Some(tree)))
+            Some(QueryLanguage::PromQl) => parse_promql(text)
+                .map(|ast| build(QueryLanguage::PromQl, Some(ast)))
                 .map_err(|error| error.to_string()),
-            Some(Language::LogQl) => logql(text).map(|()| known(Language::LogQl, None)),
-            Some(Language::TraceQl) => traceql(text).map(|()| known(Language::TraceQl, None)),
-            None => match promql(text) {
-                Ok(tree) => Ok(known(Language::PromQl, Some(tree))),
-                Err(_) if logql(text).is_ok() => Ok(known(Language::LogQl, None)),
-                Err(_) if traceql(text).is_ok() => Ok(known(Language::TraceQl, None)),
-                Err(error) => match Language::guess(text) {
-                    Language::PromQl => Err(error.to_string()),
-                    guessed => Self::read(text, Some(guessed))
+            Some(QueryLanguage::LogQl) => parse_logql(text).map(|()| build(QueryLanguage::LogQl, None)),
+            Some(QueryLanguage::TraceQl) => parse_traceql(text).map(|()| build(QueryLanguage::TraceQl, None)),
+            None => match parse_promql(text) {
+                Ok(ast) => Ok(build(QueryLanguage::PromQl, Some(ast))),
+                Err(_) if parse_logql(text).is_ok() => Ok(build(QueryLanguage::LogQl, None)),
+                Err(_) if parse_traceql(text).is_ok() => Ok(build(QueryLanguage::TraceQl, None)),
+                Err(error) => match QueryLanguage::guess(text) {
+                    QueryLanguage::PromQl => Err(error.to_string()),
+                    guessed => Self::parse(text, Some(guessed))
                         .map_err(|error| format!("as {}: {error}", guessed.as_str())),
                 },
             },
@@ -84,13 +84,13 @@ impl Expression {
     /// Returns whether this was parsed as PromQL but could also select log streams, like
     /// `rate({app="a"}[5m])`.
     pub(crate) fn is_ambiguous(&self) -> bool {
-        let has_selector = self.promql().is_some_and(|tree| !tree.selectors().is_empty());
-        has_selector && !self.names_metric() && logql(&self.text).is_ok()
+        let has_selector = self.promql().is_some_and(|ast| !ast.selectors().is_empty());
+        has_selector && !self.names_metric() && parse_logql(&self.text).is_ok()
     }
 
     /// Changes the language of an ambiguous expression to LogQL.
     pub(crate) fn switch_to_logql(&mut self) {
-        (self.language, self.tree) = (Language::LogQl, None);
+        (self.language, self.ast) = (QueryLanguage::LogQl, None);
     }
 
     /// Returns the original source text.
@@ -101,46 +101,47 @@ impl Expression {
 
     /// Returns the specified or detected language.
     #[must_use]
-    pub fn language(&self) -> Language {
+    pub fn language(&self) -> QueryLanguage {
         self.language
     }
 
     /// Returns the syntax tree if the expression is PromQL.
     #[must_use]
     pub fn promql(&self) -> Option<&Expr> {
-        self.tree.as_ref()
+        self.ast.as_ref()
     }
 }
 
 /// Formats PromQL in canonical single-line form, as Prometheus does. Other languages keep their source text.
-impl fmt::Display for Expression {
+impl fmt::Display for RuleExpression {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.tree {
-            Some(tree) => tree.fmt(out),
+        match &self.ast {
+            Some(ast) => ast.fmt(out),
             None => out.write_str(&self.text),
         }
     }
 }
 
-fn promql(text: &str) -> Result<Expr, ParseError> {
+fn parse_promql(text: &str) -> Result<Expr, ParseError> {
     tricord_promql::parser::parse(text, &ParserOptions::default())
 }
 
-fn logql(text: &str) -> Result<(), String> {
+fn parse_logql(text: &str) -> Result<(), String> {
     match tricord_logql::parse(text).map_err(|error| error.to_string())? {
         tricord_logql::ast::Expr::Metric(_) => Ok(()),
         tricord_logql::ast::Expr::Log(_) => {
-            Err("it answers lines, and a rule needs numbers: put count_over_time(… [5m]) around it"
+            Err("the query returns log lines, but a rule requires a metric query; wrap it in \
+                 count_over_time(… [5m])"
                 .to_owned())
         }
     }
 }
 
-fn traceql(text: &str) -> Result<(), String> {
+fn parse_traceql(text: &str) -> Result<(), String> {
     match tricord_traceql::parse(text).map_err(|error| error.to_string())?.body {
         Body::Series(_) => Ok(()),
         Body::Spans(_) => {
-            Err("it answers traces, and a rule needs numbers: put | rate() behind it".to_owned())
+            Err("the query returns traces, but a rule requires a metric query; append | rate()".to_owned())
         }
     }
 }
@@ -150,46 +151,47 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(text: &str, given: Option<Language>, expected: Option<Language>) {
-        let read = Expression::read(text, given);
-        assert_eq!(read.as_ref().ok().map(Expression::language), expected, "{text}: {read:?}");
+    fn check(text: &str, language: Option<QueryLanguage>, expected: Option<QueryLanguage>) {
+        let parsed = RuleExpression::parse(text, language);
+        assert_eq!(parsed.as_ref().ok().map(RuleExpression::language), expected, "{text}: {parsed:?}");
     }
 
     #[test]
-    fn languages_are_told_apart_by_reading() {
-        check("sum(rate(up[5m]))", None, Some(Language::PromQl));
-        check(r#"rate({app="a"}[5m])"#, None, Some(Language::PromQl));
-        check(r#"rate({app="a"}[5m])"#, Some(Language::LogQl), Some(Language::LogQl));
-        check(r#"sum by (app) (rate({app="a"} |= "error" [5m]))"#, None, Some(Language::LogQl));
-        check(r#"{ resource.service.name = "a" } | rate()"#, None, Some(Language::TraceQl));
+    fn detects_language_by_parsing() {
+        check("sum(rate(up[5m]))", None, Some(QueryLanguage::PromQl));
+        check(r#"rate({app="a"}[5m])"#, None, Some(QueryLanguage::PromQl));
+        check(r#"rate({app="a"}[5m])"#, Some(QueryLanguage::LogQl), Some(QueryLanguage::LogQl));
+        check(r#"sum by (app) (rate({app="a"} |= "error" [5m]))"#, None, Some(QueryLanguage::LogQl));
+        check(r#"{ resource.service.name = "a" } | rate()"#, None, Some(QueryLanguage::TraceQl));
     }
 
     #[test]
-    fn queries_without_numbers_are_refused() {
+    fn rejects_non_metric_queries() {
         check(r#"{app="a"} |= "error""#, None, None);
         check(r#"{ span.x = "a" }"#, None, None);
-        let lines = Expression::read(r#"{app="a"} |= "error""#, Some(Language::LogQl)).unwrap_err();
-        assert!(lines.contains("count_over_time"), "{lines}");
-        let error = Expression::read("rate(up)", None).unwrap_err();
+        let log_query_error =
+            RuleExpression::parse(r#"{app="a"} |= "error""#, Some(QueryLanguage::LogQl)).unwrap_err();
+        assert!(log_query_error.contains("count_over_time"), "{log_query_error}");
+        let error = RuleExpression::parse("rate(up)", None).unwrap_err();
         assert!(error.starts_with("1:6: parse error"), "{error}");
     }
 
     #[test]
     fn errors_come_from_the_parser_of_the_likely_language() {
         for (text, language, prefix) in [
-            (r#"{app="a"} |= "error""#, Language::LogQl, "as logql: "),
-            (r#"sum(rate({app="a"} |~ "(open" [5m])) > 1"#, Language::LogQl, "as logql: "),
-            (r#"{ span.x = "a" } | rat()"#, Language::TraceQl, "as traceql: "),
-            (r#"sum(rate(calls{app="a"[5m])) > 1"#, Language::PromQl, ""),
+            (r#"{app="a"} |= "error""#, QueryLanguage::LogQl, "as logql: "),
+            (r#"sum(rate({app="a"} |~ "(open" [5m])) > 1"#, QueryLanguage::LogQl, "as logql: "),
+            (r#"{ span.x = "a" } | rat()"#, QueryLanguage::TraceQl, "as traceql: "),
+            (r#"sum(rate(calls{app="a"[5m])) > 1"#, QueryLanguage::PromQl, ""),
         ] {
-            let expected = Expression::read(text, Some(language)).unwrap_err();
-            assert_eq!(Expression::read(text, None).unwrap_err(), format!("{prefix}{expected}"));
+            let expected = RuleExpression::parse(text, Some(language)).unwrap_err();
+            assert_eq!(RuleExpression::parse(text, None).unwrap_err(), format!("{prefix}{expected}"));
         }
     }
 
     #[test]
-    fn promql_is_shown_in_one_form() {
-        let shown = Expression::read("up\n  ==  0", None).unwrap();
-        assert_eq!((shown.to_string().as_str(), shown.text()), ("up == 0", "up\n  ==  0"));
+    fn displays_promql_in_canonical_form() {
+        let expression = RuleExpression::parse("up\n  ==  0", None).unwrap();
+        assert_eq!((expression.to_string().as_str(), expression.text()), ("up == 0", "up\n  ==  0"));
     }
 }

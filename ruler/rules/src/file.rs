@@ -18,8 +18,8 @@ use tricord_model::{Labels, LabelsBuilder};
 pub use error::RuleError;
 pub use read::ReadOptions;
 
-use crate::expression::{Expression, Language};
-use crate::text::Text;
+use crate::expression::{QueryLanguage, RuleExpression};
+use crate::text::AlertTemplate;
 
 /// A parsed rule file. Parsing validates all expressions and templates, so every rule can be evaluated.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -50,7 +50,7 @@ pub struct RuleGroup {
     /// Whether evaluations run at exact multiples of the interval, instead of at a per-group offset.
     pub align_to_interval: bool,
     /// The default language of the group's rules.
-    pub language: Option<Language>,
+    pub language: Option<QueryLanguage>,
     /// The rules, in evaluation order.
     pub rules: Vec<Rule>,
 }
@@ -62,13 +62,13 @@ pub struct Rule {
     /// The name of the recorded metric or of the alert.
     pub name: String,
     /// The query to evaluate.
-    pub expression: Expression,
+    pub expression: RuleExpression,
     /// The rule's `language` field, if set.
-    pub language: Option<Language>,
+    pub language: Option<QueryLanguage>,
     /// The group's labels merged with the rule's labels, with templates unexpanded.
     pub labels: BTreeMap<String, String>,
     /// The labels set on the rule itself.
-    pub own_labels: BTreeMap<String, String>,
+    pub rule_labels: BTreeMap<String, String>,
     /// Whether this is a recording or an alerting rule.
     pub kind: RuleKind,
 }
@@ -79,13 +79,13 @@ pub enum RuleKind {
     /// The result is written as series.
     Recording,
     /// Each series in the result is an alert.
-    Alerting(Alerting),
+    Alerting(AlertingRule),
 }
 
 /// The fields that only alerting rules have.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Alerting {
+pub struct AlertingRule {
     /// How long a series must be present before its alert fires, in milliseconds.
     pub for_ms: i64,
     /// How long an alert keeps firing after its series disappears, in milliseconds.
@@ -93,15 +93,15 @@ pub struct Alerting {
     /// The annotations, with templates unexpanded.
     pub annotations: BTreeMap<String, String>,
     /// The parsed templates of [`Rule::labels`].
-    pub(crate) label_texts: Vec<(String, Text)>,
+    pub(crate) label_templates: Vec<(String, AlertTemplate)>,
     /// The parsed templates of `annotations`.
-    pub(crate) annotation_texts: Vec<(String, Text)>,
+    pub(crate) annotation_templates: Vec<(String, AlertTemplate)>,
 }
 
 impl Rule {
     /// Returns the alerting fields, or `None` for a recording rule.
     #[must_use]
-    pub fn alerting(&self) -> Option<&Alerting> {
+    pub fn alerting(&self) -> Option<&AlertingRule> {
         match &self.kind {
             RuleKind::Recording => None,
             RuleKind::Alerting(alerting) => Some(alerting),
@@ -114,7 +114,7 @@ impl Rule {
     }
 
     /// Returns the labels that a recording rule writes for one series of its query result.
-    pub(crate) fn recorded(&self, labels: &Labels) -> Labels {
+    pub(crate) fn output_labels(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
         builder.set(tricord_model::METRIC_NAME, &self.name);
         set_all(&mut builder, &self.labels);
@@ -123,7 +123,7 @@ impl Rule {
 
     /// Returns whether two rules have the same kind, name and labels. Such a rule keeps its state when its
     /// group changes.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_identity(&self, other: &Self) -> bool {
         self.alerting().is_some() == other.alerting().is_some()
             && self.name == other.name
             && self.labels == other.labels
@@ -140,12 +140,12 @@ impl RuleGroup {
     /// Returns a copy for clients of the Mimir and Loki ruler APIs. Some of them, including Grafana, reject
     /// unknown fields, so the group's labels move to its rules and `language` is omitted.
     #[must_use]
-    pub fn for_clients(&self) -> Self {
+    pub fn for_api_clients(&self) -> Self {
         let mut group = self.clone();
         group.labels.clear();
         group.language = None;
         for rule in &mut group.rules {
-            rule.own_labels.clone_from(&rule.labels);
+            rule.rule_labels.clone_from(&rule.labels);
             rule.language = None;
         }
         group
@@ -157,7 +157,7 @@ impl RuleGroup {
             return;
         }
         for rule in self.rules.iter_mut().filter(|rule| rule.is_ambiguous()) {
-            rule.language = Some(Language::LogQl);
+            rule.language = Some(QueryLanguage::LogQl);
             rule.expression.switch_to_logql();
         }
     }
@@ -165,14 +165,15 @@ impl RuleGroup {
     /// Gives each unchanged expression the language that it has in `previous`, unless the new rule or group
     /// sets one. Clients send back the output of [`RuleGroup::for_api_clients`], which has no `language`
     /// fields.
-    pub fn keep_languages(&mut self, before: &Self) {
-        let is_free = self.language.is_none();
-        for rule in self.rules.iter_mut().filter(|rule| is_free && rule.language.is_none()) {
-            let is_same = |known: &&Rule| known.expression.text() == rule.expression.text();
-            let Some(known) = before.rules.iter().find(is_same) else { continue };
-            if known.expression.language() != rule.expression.language() || rule.expression.is_ambiguous() {
-                rule.language = Some(known.expression.language());
-                rule.expression = known.expression.clone();
+    pub fn inherit_languages(&mut self, previous: &Self) {
+        let has_no_group_language = self.language.is_none();
+        for rule in self.rules.iter_mut().filter(|rule| has_no_group_language && rule.language.is_none()) {
+            let has_same_text = |old_rule: &&Rule| old_rule.expression.text() == rule.expression.text();
+            let Some(old_rule) = previous.rules.iter().find(has_same_text) else { continue };
+            if old_rule.expression.language() != rule.expression.language() || rule.expression.is_ambiguous()
+            {
+                rule.language = Some(old_rule.expression.language());
+                rule.expression = old_rule.expression.clone();
             }
         }
     }

@@ -2,12 +2,12 @@
 
 use tricord_promql::parser::ParserOptions;
 
-use crate::expression::Language;
+use crate::expression::QueryLanguage;
 
 /// Functions that only LogQL has and that need no pipeline.
 const LOGQL_FUNCTIONS: [&str; 2] = ["bytes_rate", "bytes_over_time"];
 
-impl Language {
+impl QueryLanguage {
     /// Returns TraceQL if the query fits no other language, LogQL if it has a pipeline, a line filter or a
     /// function that only LogQL has, and PromQL otherwise.
     #[must_use]
@@ -17,27 +17,29 @@ impl Language {
         }
         let (outside, _) = split_at_braces(query);
         // PromQL has no pipe and compares no strings outside a selector.
-        let filters = ["|", "!=\"", "!~", "!>"].iter().any(|operator| outside.contains(operator));
-        let calls = LOGQL_FUNCTIONS.iter().any(|name| {
-            outside.match_indices(&format!("{name}(")).any(|(at, _)| {
-                !outside[..at].ends_with(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':'))
+        let has_log_filter = ["|", "!=\"", "!~", "!>"].iter().any(|operator| outside.contains(operator));
+        let calls_logql_function = LOGQL_FUNCTIONS.iter().any(|name| {
+            outside.match_indices(&format!("{name}(")).any(|(offset, _)| {
+                !outside[..offset].ends_with(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':'))
             })
         });
-        if filters || calls { Self::LogQl } else { Self::PromQl }
+        if has_log_filter || calls_logql_function { Self::LogQl } else { Self::PromQl }
     }
 }
 
 /// Returns whether a query can only be TraceQL. An invalid query counts if it starts with braces that contain
 /// syntax that is invalid in a label selector.
 fn is_traceql(query: &str) -> bool {
-    let is_other = || {
+    let parses_as_other_language = || {
         tricord_promql::parser::parse(query, &ParserOptions::default()).is_ok()
             || tricord_logql::parse(query).is_ok()
     };
-    let is_filter = || {
+    let looks_like_span_filter = || {
         starts_with_selector(query) && split_at_braces(query).1.contains(['.', ':', '&', '|', '<', '>', '('])
     };
-    query.contains('{') && !is_other() && (tricord_traceql::parse(query).is_ok() || is_filter())
+    query.contains('{')
+        && !parses_as_other_language()
+        && (tricord_traceql::parse(query).is_ok() || looks_like_span_filter())
 }
 
 /// Returns whether a query starts with `{`, ignoring comments and parentheses. Such a LogQL query returns

@@ -27,11 +27,13 @@ mod state;
 mod text;
 mod vector_sample;
 
-pub use dependencies::{Dependencies, may_go_by_range};
-pub use expression::{Expression, Language};
-pub use file::{Alerting, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
+pub use dependencies::{RuleDependencies, supports_range_evaluation};
+pub use expression::{QueryLanguage, RuleExpression};
+pub use file::{AlertingRule, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 pub use language_guess::starts_with_selector;
-pub use schedule::Schedule;
-pub use settings::Settings;
-pub use state::{Alert, AlertState, Change, GroupState, Health, Notification, Outcome, RuleState};
-pub use vector_sample::{Element, Query, elements_at};
+pub use schedule::GroupSchedule;
+pub use settings::EvaluationSettings;
+pub use state::{
+    Alert, AlertNotification, AlertState, AlertTransition, GroupState, RuleHealth, RuleOutcome, RuleState,
+};
+pub use vector_sample::{TemplateQueryFn, VectorElement, samples_at_step};

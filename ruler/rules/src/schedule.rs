@@ -7,12 +7,12 @@ use crate::file::RuleGroup;
 
 /// The evaluation timestamps of one rule group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub struct GroupSchedule {
     interval_ms: i64,
     phase_ms: i64,
 }
 
-impl Schedule {
+impl GroupSchedule {
     /// Creates the schedule of a group. The phase is a hash of the tenant, namespace and group name, so
     /// groups are spread over the interval and every node computes the same timestamps.
     #[must_use]
@@ -32,7 +32,7 @@ impl Schedule {
     /// Creates the schedule `k · interval + phase` from a known phase, such as one that the rules API
     /// reports.
     #[must_use]
-    pub fn at_phase(interval_ms: i64, phase_ms: i64) -> Self {
+    pub fn with_phase(interval_ms: i64, phase_ms: i64) -> Self {
         let interval_ms = interval_ms.max(1);
         Self { interval_ms, phase_ms: phase_ms.rem_euclid(interval_ms) }
     }
@@ -64,7 +64,7 @@ impl Schedule {
 
     /// Returns the number of evaluations in `(after_ms, until_ms]`.
     #[must_use]
-    pub fn count(&self, after_ms: i64, until_ms: i64) -> u64 {
+    pub fn count_between(&self, after_ms: i64, until_ms: i64) -> u64 {
         let length = self.at_or_before(until_ms).saturating_sub(self.at_or_before(after_ms));
         u64::try_from(length / self.interval_ms).unwrap_or_default()
     }
@@ -74,12 +74,12 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn schedule(group: &str) -> Schedule {
-        Schedule::new("t", "n", &RuleGroup::read(group).unwrap(), 60_000)
+    fn schedule(group: &str) -> GroupSchedule {
+        GroupSchedule::new("t", "n", &RuleGroup::parse(group).unwrap(), 60_000)
     }
 
     #[test]
-    fn rounds_lie_on_one_grid() {
+    fn evaluations_are_evenly_spaced() {
         let schedule = schedule("{name: a, interval: 30s}");
         let first = schedule.at_or_before(1_000_000);
         assert!((970_001..=1_000_000).contains(&first), "{first}");
@@ -87,14 +87,14 @@ mod tests {
         assert_eq!(schedule.at_or_after(first + 1), first + 30_000);
         assert_eq!(schedule.after(first), first + 30_000);
         assert_eq!(schedule.after(first - 1), first);
-        assert_eq!(schedule.count(first, first + 60_000), 2);
-        assert_eq!(schedule.count(first + 1, first + 59_999), 1);
+        assert_eq!(schedule.count_between(first, first + 60_000), 2);
+        assert_eq!(schedule.count_between(first + 1, first + 59_999), 1);
         assert!(schedule.at_or_before(-5) <= -5);
-        assert_eq!(Schedule::at_phase(30_000, schedule.at_or_after(0)), schedule);
+        assert_eq!(GroupSchedule::with_phase(30_000, schedule.at_or_after(0)), schedule);
     }
 
     #[test]
-    fn the_phase_comes_from_the_names_alone() {
+    fn phase_depends_only_on_names() {
         let phase = |group| schedule(group).at_or_before(60_000 * 1000) % 60_000;
         // Pins the hash, because changing it would shift the evaluation times of every group.
         assert_eq!(phase("{name: a}"), 12_589);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Defaults and template inputs shared by all rule groups.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
+pub struct EvaluationSettings {
     /// The evaluation interval of groups that do not set their own, in milliseconds.
     pub interval_ms: i64,
     /// The query offset of groups that do not set their own, in milliseconds.
@@ -17,7 +17,7 @@ pub struct Settings {
     pub external_url: String,
 }
 
-impl Default for Settings {
+impl Default for EvaluationSettings {
     fn default() -> Self {
         Self {
             interval_ms: 60_000,

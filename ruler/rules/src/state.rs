@@ -16,20 +16,20 @@ use std::sync::Arc;
 
 use tricord_model::{Labels, Sample};
 
-pub(crate) use alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
-pub use alerts::{Alert, AlertState, Change};
-pub use notifications::Notification;
+pub(crate) use alerts::{ALERT_NAME_LABEL, ALERTS, ALERTS_FOR_STATE};
+pub use alerts::{Alert, AlertState, AlertTransition};
+pub use notifications::AlertNotification;
 
 use crate::file::{Rule, RuleGroup};
-use crate::settings::Settings;
-use crate::text::{Room, Surroundings};
-use crate::vector_sample::{Element, Query};
-use alerts::Alerts;
+use crate::settings::EvaluationSettings;
+use crate::text::{ByteBudget, TemplateContext};
+use crate::vector_sample::{TemplateQueryFn, VectorElement};
+use alerts::AlertMap;
 use staleness::StaleSeries;
 
 /// The result of a rule's last evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum RuleHealth {
     /// The rule has not been evaluated yet.
     #[default]
     Unknown,
@@ -44,23 +44,23 @@ pub enum Health {
 pub struct RuleState {
     /// The series written by the last successful evaluation.
     series: BTreeSet<Labels>,
-    alerts: Alerts,
-    health: Health,
-    last_round_ms: Option<i64>,
-    last_good_round_ms: Option<i64>,
+    alerts: AlertMap,
+    health: RuleHealth,
+    last_eval_ms: Option<i64>,
+    last_success_ms: Option<i64>,
 }
 
 impl RuleState {
     /// Returns the result of the last evaluation.
     #[must_use]
-    pub fn health(&self) -> &Health {
+    pub fn health(&self) -> &RuleHealth {
         &self.health
     }
 
     /// Returns the timestamp of the last evaluation, whether or not it succeeded.
     #[must_use]
-    pub fn last_round_ms(&self) -> Option<i64> {
-        self.last_round_ms
+    pub fn last_eval_ms(&self) -> Option<i64> {
+        self.last_eval_ms
     }
 
     /// Returns the pending and firing alerts with their labels.
@@ -73,57 +73,57 @@ impl RuleState {
 #[derive(Clone, Debug)]
 pub struct GroupState {
     group: Arc<RuleGroup>,
-    settings: Arc<Settings>,
+    settings: Arc<EvaluationSettings>,
     /// One state per rule of `group`, in the same order.
     rules: Vec<RuleState>,
     /// Series that their rule no longer writes. They have no stale marker yet, because a rule that is
     /// evaluated later may continue them.
-    ending: BTreeSet<Labels>,
+    stale_candidates: BTreeSet<Labels>,
 }
 
 /// The result of evaluating one rule. Write its samples before passing it to [`GroupState::commit`].
 #[derive(Clone, Debug)]
-#[must_use = "the state does not change until it is given to `GroupState::finish`"]
-pub struct Outcome {
-    rule: usize,
-    round_ms: i64,
+#[must_use = "the state does not change until the outcome is passed to `GroupState::commit`"]
+pub struct RuleOutcome {
+    rule_index: usize,
+    eval_ms: i64,
     time_ms: i64,
-    samples: Vec<Element>,
-    changes: Vec<Change>,
-    next: Result<Next, Failure>,
+    samples: Vec<VectorElement>,
+    changes: Vec<AlertTransition>,
+    next: Result<NextRuleState, RuleFailure>,
 }
 
 /// The state of a rule after a successful evaluation.
 #[derive(Clone, Debug)]
-struct Next {
+struct NextRuleState {
     series: BTreeSet<Labels>,
-    alerts: Alerts,
-    endings: StaleSeries,
+    alerts: AlertMap,
+    stale: StaleSeries,
 }
 
 /// A failed rule evaluation, which writes no samples.
 #[derive(Clone, Debug)]
-struct Failure {
+struct RuleFailure {
     message: String,
     /// Whether the rule's alerts are discarded, which happens when they exceed the group's limit.
-    forgets_alerts: bool,
+    clears_alerts: bool,
 }
 
-impl From<String> for Failure {
+impl From<String> for RuleFailure {
     fn from(message: String) -> Self {
-        Self { message, forgets_alerts: false }
+        Self { message, clears_alerts: false }
     }
 }
 
-impl Outcome {
+impl RuleOutcome {
     /// Returns the samples to write at [`RuleOutcome::time_ms`]: the rule's results, and a
     /// [`STALE_NAN`](tricord_model::STALE_NAN) for each series that disappeared. Empty if the rule failed.
     #[must_use]
-    pub fn samples(&self) -> &[Element] {
+    pub fn samples(&self) -> &[VectorElement] {
         &self.samples
     }
 
-    /// Returns [`Outcome::samples`] with their timestamp, ready to be written.
+    /// Returns [`RuleOutcome::samples`] with their timestamp, ready to be written.
     pub fn timestamped_samples(&self) -> impl Iterator<Item = (Labels, Sample)> {
         self.samples.iter().map(|element| {
             (element.labels.clone(), Sample { t_ms: self.time_ms, start_ms: 0, value: element.value.clone() })
@@ -138,7 +138,7 @@ impl Outcome {
 
     /// Returns the alerts that were created, changed state or were removed.
     #[must_use]
-    pub fn changes(&self) -> &[Change] {
+    pub fn changes(&self) -> &[AlertTransition] {
         &self.changes
     }
 
@@ -153,9 +153,9 @@ impl GroupState {
     /// Creates the state of a group that has never been evaluated. To resume a group, use
     /// [`GroupState::rebuild`].
     #[must_use]
-    pub fn new(group: Arc<RuleGroup>, settings: Arc<Settings>) -> Self {
+    pub fn new(group: Arc<RuleGroup>, settings: Arc<EvaluationSettings>) -> Self {
         let rules = vec![RuleState::default(); group.rules.len()];
-        Self { group, settings, rules, ending: BTreeSet::new() }
+        Self { group, settings, rules, stale_candidates: BTreeSet::new() }
     }
 
     /// Returns the group definition.
@@ -171,8 +171,8 @@ impl GroupState {
 
     /// Returns the query time of the evaluation at `eval_ms`, which is also the timestamp of its samples.
     #[must_use]
-    pub fn query_time_ms(&self, round_ms: i64) -> i64 {
-        round_ms.saturating_sub(self.group.query_offset_ms.unwrap_or(self.settings.query_offset_ms))
+    pub fn query_time_ms(&self, eval_ms: i64) -> i64 {
+        eval_ms.saturating_sub(self.group.query_offset_ms.unwrap_or(self.settings.query_offset_ms))
     }
 
     /// Evaluates the rule at `rule_index`, given the `result` of its expression at
@@ -182,90 +182,97 @@ impl GroupState {
     /// preceding rules are readable, unless `RuleDependencies` shows that it is independent of them.
     pub fn evaluate(
         &self,
-        rule: usize,
-        round_ms: i64,
-        result: Result<Vec<Element>, String>,
-        query: Query<'_>,
-    ) -> Outcome {
-        let time_ms = self.query_time_ms(round_ms);
-        let mut outcome = Outcome {
-            rule,
-            round_ms,
+        rule_index: usize,
+        eval_ms: i64,
+        result: Result<Vec<VectorElement>, String>,
+        query: TemplateQueryFn<'_>,
+    ) -> RuleOutcome {
+        let time_ms = self.query_time_ms(eval_ms);
+        let mut outcome = RuleOutcome {
+            rule_index,
+            eval_ms,
             time_ms,
             samples: Vec::new(),
             changes: Vec::new(),
-            next: Err(no_rule()),
+            next: Err(missing_rule_failure()),
         };
-        let (Some(definition), Some(state)) = (self.group.rules.get(rule), self.rules.get(rule)) else {
+        let (Some(definition), Some(state)) = (self.group.rules.get(rule_index), self.rules.get(rule_index))
+        else {
             return outcome;
         };
-        let surroundings =
-            Surroundings { settings: &self.settings, now_ms: round_ms, query, room: Room::default() };
-        let evaluated = result.map_err(Failure::from).and_then(|result| match definition.alerting() {
-            None => recorded(definition, result, self.group.limit).map(|samples| (samples, Alerts::new())),
+        let template_context = TemplateContext {
+            settings: &self.settings,
+            now_ms: eval_ms,
+            query,
+            budget: ByteBudget::default(),
+        };
+        let evaluated = result.map_err(RuleFailure::from).and_then(|result| match definition.alerting() {
+            None => recording_rule_samples(definition, result, self.group.limit)
+                .map(|samples| (samples, AlertMap::new())),
             Some(alerting) => {
-                let found = alerts::found(definition, alerting, result, &surroundings)?;
+                let present = alerts::alerts_in_result(definition, alerting, result, &template_context)?;
                 let mut alerts = state.alerts.clone();
-                alerts::advance(&mut alerts, found, alerting, round_ms);
-                alerts::within_limit(&alerts, self.group.limit)?;
+                alerts::advance(&mut alerts, present, alerting, eval_ms);
+                alerts::check_limit(&alerts, self.group.limit)?;
                 Ok((alerts::samples(&alerts), alerts))
             }
         });
         outcome.next = evaluated.map(|(samples, alerts)| {
             let series = samples.iter().map(|sample| sample.labels.clone()).collect();
-            let endings = self.endings(rule, &series);
+            let stale = self.find_stale_series(rule_index, &series);
             outcome.samples = samples;
-            outcome.samples.extend(endings.markers());
-            outcome.changes = alerts::changes(&state.alerts, &alerts);
-            Next { series, alerts, endings }
+            outcome.samples.extend(stale.markers());
+            outcome.changes = alerts::transitions(&state.alerts, &alerts);
+            NextRuleState { series, alerts, stale }
         });
         outcome
     }
 
     /// Applies an outcome after its samples are written. If `write_result` is an error, only the rule's
     /// health and last evaluation time change, so the evaluation can be retried.
-    pub fn finish(&mut self, outcome: Outcome, stored: Result<(), String>) {
-        let Some(state) = self.rules.get_mut(outcome.rule) else { return };
-        state.last_round_ms = Some(outcome.round_ms);
-        let next = match (outcome.next, stored) {
+    pub fn commit(&mut self, outcome: RuleOutcome, write_result: Result<(), String>) {
+        let Some(state) = self.rules.get_mut(outcome.rule_index) else { return };
+        state.last_eval_ms = Some(outcome.eval_ms);
+        let next = match (outcome.next, write_result) {
             (Ok(next), Ok(())) => next,
-            (Ok(_), Err(why)) => {
-                state.health = Health::Failing(format!("the results cannot be written: {why}"));
+            (Ok(_), Err(reason)) => {
+                state.health = RuleHealth::Failing(format!("failed to write the rule results: {reason}"));
                 return;
             }
             (Err(failure), _) => {
-                state.health = Health::Failing(failure.message);
-                if failure.forgets_alerts {
+                state.health = RuleHealth::Failing(failure.message);
+                if failure.clears_alerts {
                     state.alerts.clear();
                 }
                 return;
             }
         };
-        state.health = Health::Good;
-        state.last_good_round_ms = Some(outcome.round_ms);
+        state.health = RuleHealth::Good;
+        state.last_success_ms = Some(outcome.eval_ms);
         (state.series, state.alerts) = (next.series, next.alerts);
-        next.endings.take_over(&mut self.ending);
+        next.stale.update_candidates(&mut self.stale_candidates);
     }
 
     /// Replaces the group definition and settings. A rule with the same kind, name and labels keeps its
     /// state, and duplicates are matched in order. The series of removed rules become stale in the next
     /// evaluation.
-    pub fn replace(&mut self, group: Arc<RuleGroup>, settings: Arc<Settings>) {
+    pub fn replace_group(&mut self, group: Arc<RuleGroup>, settings: Arc<EvaluationSettings>) {
         let states = std::mem::take(&mut self.rules);
         let mut old: Vec<_> = self.group.rules.iter().zip(states).map(Some).collect();
         for rule in &group.rules {
-            let same = old.iter_mut().find(|old| old.as_ref().is_some_and(|(old, _)| old.is_same(rule)));
-            let kept = same.and_then(Option::take).map(|(_, state)| state);
-            self.rules.push(kept.unwrap_or_default());
+            let matching =
+                old.iter_mut().find(|old| old.as_ref().is_some_and(|(old, _)| old.has_same_identity(rule)));
+            let old_state = matching.and_then(Option::take).map(|(_, state)| state);
+            self.rules.push(old_state.unwrap_or_default());
         }
-        self.ending.extend(old.into_iter().flatten().flat_map(|(_, state)| state.series));
+        self.stale_candidates.extend(old.into_iter().flatten().flat_map(|(_, state)| state.series));
         (self.group, self.settings) = (group, settings);
     }
 
     /// Returns all series that the group has written and not yet marked stale. If the group is removed, the
     /// caller marks them stale two intervals later, which gives a renamed group time to continue them.
     pub fn series(&self) -> impl Iterator<Item = &Labels> {
-        self.rules.iter().flat_map(|state| &state.series).chain(&self.ending)
+        self.rules.iter().flat_map(|state| &state.series).chain(&self.stale_candidates)
     }
 
     fn interval_ms(&self) -> i64 {
@@ -273,25 +280,31 @@ impl GroupState {
     }
 }
 
-fn no_rule() -> Failure {
-    Failure::from("the group has no such rule".to_owned())
+fn missing_rule_failure() -> RuleFailure {
+    RuleFailure::from("the group has no such rule".to_owned())
 }
 
 /// Applies a recording rule's name and labels to its query result. Fails on duplicate series, or if the
 /// result exceeds `limit`.
-fn recorded(rule: &Rule, result: Vec<Element>, limit: u64) -> Result<Vec<Element>, Failure> {
+fn recording_rule_samples(
+    rule: &Rule,
+    result: Vec<VectorElement>,
+    limit: u64,
+) -> Result<Vec<VectorElement>, RuleFailure> {
     let mut seen = BTreeSet::new();
     let mut samples = Vec::with_capacity(result.len());
-    for Element { labels, value } in result {
-        let labels = rule.recorded(&labels);
+    for VectorElement { labels, value } in result {
+        let labels = rule.output_labels(&labels);
         if !seen.insert(labels.clone()) {
-            let message = format!("two series of the result are both {labels} with the labels of the rule");
+            let message = format!(
+                "two series in the result have the same labels after applying the rule's labels: {labels}"
+            );
             return Err(message.into());
         }
-        samples.push(Element { labels, value });
+        samples.push(VectorElement { labels, value });
     }
     if limit > 0 && samples.len() as u64 > limit {
-        let message = format!("the result has {} series, and the group's limit is {limit}", samples.len());
+        let message = format!("the result has {} series, but the group's limit is {limit}", samples.len());
         return Err(message.into());
     }
     Ok(samples)

@@ -4,7 +4,7 @@ use axum::extract::Query;
 use axum::response::Redirect;
 use reqwest::Url;
 use serde::Deserialize;
-use tricord_rules::{Expression, Language};
+use tricord_rules::{QueryLanguage, RuleExpression};
 
 #[derive(Deserialize)]
 pub(super) struct GraphParams {
@@ -14,9 +14,9 @@ pub(super) struct GraphParams {
 
 /// Redirects to an instant query for the expression, because there is no graph page.
 pub(super) async fn redirect(Query(GraphParams { expression }): Query<GraphParams>) -> Redirect {
-    let (path, name) = match Expression::read(&expression, None).map(|read| read.language()) {
-        Ok(Language::LogQl) => ("loki/api/v1/query", "query"),
-        Ok(Language::TraceQl) => ("tempo/api/metrics/query", "q"),
+    let (path, name) = match RuleExpression::parse(&expression, None).map(|parsed| parsed.language()) {
+        Ok(QueryLanguage::LogQl) => ("loki/api/v1/query", "query"),
+        Ok(QueryLanguage::TraceQl) => ("tempo/api/metrics/query", "q"),
         _ => ("api/v1/query", "query"),
     };
     let url = Url::parse_with_params("http://here", [(name, expression)]);

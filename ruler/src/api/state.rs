@@ -7,74 +7,74 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tricord_model::{Labels, Matcher, Tenant, moment, with_regex_budget};
+use tricord_model::{Labels, Matcher, Tenant, format_timestamp, with_regex_budget};
 use tricord_promql::parser::parse_selector;
-use tricord_rules::{Alert, AlertState, Health, Rule, RuleGroup, RuleState, Schedule};
+use tricord_rules::{Alert, AlertState, GroupSchedule, Rule, RuleGroup, RuleHealth, RuleState};
 
-use super::{Refused, elsewhere};
+use super::{ApiError, elsewhere};
 use crate::context::RulerContext;
 use crate::groups::GroupKey;
-use crate::seen::{Known, Ran};
+use crate::seen::{EvaluationStats, GroupStatus};
 
 /// Go's zero `time.Time`, which Prometheus reports for a rule that has never been evaluated.
-const NEVER: &str = "0001-01-01T00:00:00Z";
+const GO_ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// A rule group and the status of its last evaluation.
-pub(super) struct Shown {
+pub(super) struct GroupView {
     key: GroupKey,
     group: Arc<RuleGroup>,
     interval_ms: i64,
     offset_ms: i64,
-    known: Option<Arc<Known>>,
+    status: Option<Arc<GroupStatus>>,
     /// The group as rendered and filtered by the peer that evaluates it.
-    elsewhere: Option<Value>,
+    peer_json: Option<Value>,
 }
 
 /// The groups for a response, with a warning for each peer that could not be queried.
-pub(super) struct Found {
-    pub(super) groups: Vec<Shown>,
+pub(super) struct GroupListing {
+    pub(super) groups: Vec<GroupView>,
     pub(super) warnings: Vec<String>,
 }
 
 /// Returns the groups of `tenants`, sorted by file and name. The state of groups that peers evaluate is
 /// fetched from them, using the same filters but no pagination.
-pub(super) async fn groups(
+pub(super) async fn collect_groups(
     context: &RulerContext,
     tenants: &BTreeSet<Tenant>,
     parameters: &[(String, String)],
     headers: &HeaderMap,
-) -> Result<Found, Refused> {
+) -> Result<GroupListing, ApiError> {
     let all = context.groups.all().await;
-    let all = all.map_err(|error| Refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let all = all.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let settings = context.settings();
     let (mut groups, mut owners) = (Vec::new(), BTreeSet::new());
     for (key, group) in all.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
         let (key, group) = (key.clone(), Arc::clone(group));
         let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
         let offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
-        let known = context.known(&key).filter(|known| **known.state.group() == *group);
-        if known.is_none() && context.groups.lease(&key).is_none() {
+        let status = context.group_status(&key).filter(|status| **status.state.group() == *group);
+        if status.is_none() && context.groups.lease(&key).is_none() {
             owners.extend(context.groups.owner(&key));
         }
-        groups.push(Shown { key, group, interval_ms, offset_ms, known, elsewhere: None });
+        groups.push(GroupView { key, group, interval_ms, offset_ms, status, peer_json: None });
     }
     let mut warnings = Vec::new();
-    if !owners.is_empty() && !elsewhere::is_passed_on(headers) {
+    if !owners.is_empty() && !elsewhere::is_peer_request(headers) {
         let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
         let filters: Vec<_> = parameters.iter().filter(is_filter).cloned().collect();
-        let mut found = elsewhere::ask(&owners, &filters, headers).await;
-        for of in groups.iter_mut().filter(|of| of.known.is_none()) {
-            of.elsewhere = found.groups.remove(&(of.key.namespace.clone(), of.key.name.clone()));
+        let mut peer_groups = elsewhere::fetch_groups(&owners, &filters, headers).await;
+        for view in groups.iter_mut().filter(|view| view.status.is_none()) {
+            view.peer_json = peer_groups.groups.remove(&(view.key.namespace.clone(), view.key.name.clone()));
         }
-        warnings = found.warnings;
+        warnings = peer_groups.warnings;
     }
     groups.sort_by(|a, b| (&a.key.namespace, &a.key.name).cmp(&(&b.key.namespace, &b.key.name)));
-    Ok(Found { groups, warnings })
+    Ok(GroupListing { groups, warnings })
 }
 
 /// The filter and pagination parameters of a rules request.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct RulesFilter {
     /// `Some(true)` selects only alerting rules, and `Some(false)` only recording rules.
     is_alerting: Option<bool>,
     rules: BTreeSet<String>,
@@ -84,53 +84,53 @@ pub(super) struct Asked {
     selectors: Vec<Vec<Matcher>>,
     excludes_alerts: bool,
     /// Whether to add each group's `phase` and `queryOffset`. This is a Tricord extension.
-    has_schedule: bool,
+    includes_schedule: bool,
     limit: usize,
-    next: String,
+    next_token: String,
 }
 
-impl Asked {
+impl RulesFilter {
     /// Parses query parameters. Repeatable parameters are accepted with or without the `[]` suffix.
-    pub(super) fn read(parameters: &[(String, String)]) -> Result<Self, String> {
+    pub(super) fn from_params(parameters: &[(String, String)]) -> Result<Self, String> {
         with_regex_budget(|| Self::parse(parameters)).map_err(|error| format!("match[]: {error}"))?
     }
 
     fn parse(parameters: &[(String, String)]) -> Result<Self, String> {
-        let mut asked = Self::default();
+        let mut filter = Self::default();
         for (name, value) in parameters {
             let set = match name.strip_suffix("[]").unwrap_or(name) {
                 "type" => {
-                    asked.is_alerting = match value.as_str() {
+                    filter.is_alerting = match value.as_str() {
                         "" => None,
                         "alert" => Some(true),
                         "record" => Some(false),
-                        _ => return Err(format!("type is {value:?}: use alert or record")),
+                        _ => return Err(format!("invalid type {value:?}; use alert or record")),
                     };
                     continue;
                 }
-                "rule_name" => &mut asked.rules,
-                "rule_group" => &mut asked.groups,
-                "file" => &mut asked.files,
+                "rule_name" => &mut filter.rules,
+                "rule_group" => &mut filter.groups,
+                "file" => &mut filter.files,
                 "match" => {
                     let matchers = parse_selector(value).map_err(|error| format!("match[]: {error}"))?;
-                    asked.selectors.push(matchers);
+                    filter.selectors.push(matchers);
                     continue;
                 }
                 "exclude_alerts" => {
-                    asked.excludes_alerts = switch(name, value)?;
+                    filter.excludes_alerts = parse_bool(name, value)?;
                     continue;
                 }
                 "schedule" => {
-                    asked.has_schedule = switch(name, value)?;
+                    filter.includes_schedule = parse_bool(name, value)?;
                     continue;
                 }
                 "group_limit" => {
                     let limit = value.parse().ok().filter(|limit| *limit > 0);
-                    asked.limit = limit.ok_or("group_limit must be a number above 0")?;
+                    filter.limit = limit.ok_or("group_limit must be a positive integer")?;
                     continue;
                 }
                 "group_next_token" => {
-                    asked.next.clone_from(value);
+                    filter.next_token.clone_from(value);
                     continue;
                 }
                 _ => continue,
@@ -139,168 +139,181 @@ impl Asked {
                 set.insert(value.clone());
             }
         }
-        match !asked.next.is_empty() && asked.limit == 0 {
-            true => Err("group_next_token needs a group_limit beside it".to_owned()),
-            false => Ok(asked),
+        match !filter.next_token.is_empty() && filter.limit == 0 {
+            true => Err("group_next_token requires group_limit".to_owned()),
+            false => Ok(filter),
         }
     }
 
     /// Renders one page of the matching groups, in the given order.
-    pub(super) fn answer(&self, groups: &[Shown]) -> Result<Value, String> {
-        let has = |set: &BTreeSet<String>, name: &str| set.is_empty() || set.contains(name);
-        let mut fitting =
-            groups.iter().filter(|of| has(&self.groups, &of.key.name) && has(&self.files, &of.key.namespace));
-        let mut shown = Vec::new();
-        if !self.next.is_empty() {
-            let first = fitting.find(|of| token(&of.key) == self.next);
-            let first = first.ok_or("group_next_token names no group: they have changed, so begin anew")?;
-            shown.extend(self.group(first));
+    pub(super) fn render(&self, groups: &[GroupView]) -> Result<Value, String> {
+        let allows = |set: &BTreeSet<String>, name: &str| set.is_empty() || set.contains(name);
+        let mut matching = groups
+            .iter()
+            .filter(|view| allows(&self.groups, &view.key.name) && allows(&self.files, &view.key.namespace));
+        let mut rendered = Vec::new();
+        if !self.next_token.is_empty() {
+            let first = matching.find(|view| page_token(&view.key) == self.next_token);
+            let first = first.ok_or(
+                "invalid group_next_token; the rule groups may have changed, so start again from the \
+                 first page",
+            )?;
+            rendered.extend(self.render_group(first));
         }
-        for of in fitting {
-            let Some(group) = self.group(of) else { continue };
-            if self.limit > 0 && shown.len() == self.limit {
-                return Ok(json!({ "groups": shown, "groupNextToken": token(&of.key) }));
+        for view in matching {
+            let Some(group) = self.render_group(view) else { continue };
+            if self.limit > 0 && rendered.len() == self.limit {
+                return Ok(json!({ "groups": rendered, "groupNextToken": page_token(&view.key) }));
             }
-            shown.push(group);
+            rendered.push(group);
         }
-        Ok(json!({ "groups": shown }))
+        Ok(json!({ "groups": rendered }))
     }
 
     /// Renders a group with its matching rules. Returns `None` if no rule matches.
-    fn group(&self, of: &Shown) -> Option<Value> {
-        if of.elsewhere.is_some() {
-            return of.elsewhere.clone();
+    fn render_group(&self, view: &GroupView) -> Option<Value> {
+        if view.peer_json.is_some() {
+            return view.peer_json.clone();
         }
-        let rules: Vec<Value> = (0..of.group.rules.len()).filter_map(|at| self.rule(of, at)).collect();
+        let rules: Vec<Value> = (0..view.group.rules.len())
+            .filter_map(|index| self.render_rule_if_matching(view, index))
+            .collect();
         // Prometheus omits groups without rules, even if the request has no filter.
         if rules.is_empty() {
             return None;
         }
-        let never = Ran::default();
-        let round = of.known.as_ref().map_or(&never, |known| &known.round);
-        let mut shown = json!({
-            "name": of.key.name,
-            "file": of.key.namespace,
-            "interval": seconds(of.interval_ms),
-            "limit": of.group.limit,
-            "evaluationTime": round.took.as_secs_f64(),
-            "lastEvaluation": time(round),
+        let not_evaluated = EvaluationStats::default();
+        let stats = view.status.as_ref().map_or(&not_evaluated, |status| &status.group_stats);
+        let mut rendered = json!({
+            "name": view.key.name,
+            "file": view.key.namespace,
+            "interval": json_seconds(view.interval_ms),
+            "limit": view.group.limit,
+            "evaluationTime": stats.duration.as_secs_f64(),
+            "lastEvaluation": last_evaluation_time(stats),
             "rules": rules,
         });
-        if self.has_schedule {
-            let key = &of.key;
-            let schedule = Schedule::new(key.tenant.as_str(), &key.namespace, &of.group, of.interval_ms);
-            shown["phase"] = seconds(schedule.at_or_after(0));
-            shown["queryOffset"] = seconds(of.offset_ms);
+        if self.includes_schedule {
+            let key = &view.key;
+            let schedule =
+                GroupSchedule::new(key.tenant.as_str(), &key.namespace, &view.group, view.interval_ms);
+            rendered["phase"] = json_seconds(schedule.at_or_after(0));
+            rendered["queryOffset"] = json_seconds(view.offset_ms);
         }
-        Some(shown)
+        Some(rendered)
     }
 
-    fn rule(&self, of: &Shown, at: usize) -> Option<Value> {
-        let rule = of.group.rules.get(at)?;
-        let label =
+    fn render_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
+        let rule = view.group.rules.get(index)?;
+        let matches_labels =
             |matcher: &Matcher| matcher.matches(rule.labels.get(&matcher.name).map_or("", String::as_str));
-        let fits = self.is_alerting.is_none_or(|is_alerting| is_alerting == rule.alerting().is_some())
+        let is_match = self.is_alerting.is_none_or(|is_alerting| is_alerting == rule.alerting().is_some())
             && (self.rules.is_empty() || self.rules.contains(&rule.name))
-            && (self.selectors.is_empty() || self.selectors.iter().any(|set| set.iter().all(label)));
-        fits.then(|| self.show(rule, of.known.as_deref(), at))
+            && (self.selectors.is_empty() || self.selectors.iter().any(|set| set.iter().all(matches_labels)));
+        is_match.then(|| self.render_rule(rule, view.status.as_deref(), index))
     }
 
-    fn show(&self, rule: &Rule, known: Option<&Known>, at: usize) -> Value {
-        let state = known.and_then(|known| known.state.rules().nth(at)).map(|(_, state)| state);
-        let ran = ran(known, state, at);
-        let refused = ran.refused.as_deref();
+    fn render_rule(&self, rule: &Rule, status: Option<&GroupStatus>, index: usize) -> Value {
+        let state = status.and_then(|status| status.state.rules().nth(index)).map(|(_, state)| state);
+        let stats = rule_stats(status, state, index);
+        let write_rejection = stats.write_rejection.as_deref();
         let (health, error) = match state.map(RuleState::health) {
-            None | Some(Health::Unknown) => ("unknown", None),
-            Some(Health::Good) => (if refused.is_some() { "err" } else { "ok" }, refused),
-            Some(Health::Failing(why)) => ("err", Some(why.as_str())),
+            None | Some(RuleHealth::Unknown) => ("unknown", None),
+            Some(RuleHealth::Good) => (if write_rejection.is_some() { "err" } else { "ok" }, write_rejection),
+            Some(RuleHealth::Failing(reason)) => ("err", Some(reason.as_str())),
         };
-        let mut shown = json!({
+        let mut rendered = json!({
             "name": rule.name,
             "query": rule.expression.to_string(),
             "labels": rule.labels,
             "health": health,
-            "evaluationTime": ran.took.as_secs_f64(),
-            "lastEvaluation": time(&ran),
+            "evaluationTime": stats.duration.as_secs_f64(),
+            "lastEvaluation": last_evaluation_time(&stats),
             "type": if rule.alerting().is_some() { "alerting" } else { "recording" },
         });
         if let Some(error) = error {
-            shown["lastError"] = json!(error);
+            rendered["lastError"] = json!(error);
         }
         if let Some(alerting) = rule.alerting() {
             let alerts: Vec<(&Labels, &Alert)> =
                 state.into_iter().flat_map(RuleState::active_alerts).collect();
-            let worst = alerts.iter().map(|(_, alert)| alert.state).max().unwrap_or(AlertState::Inactive);
-            shown["state"] = json!(if health == "unknown" { "unknown" } else { worst.as_str() });
-            shown["duration"] = seconds(alerting.for_ms);
-            shown["keepFiringFor"] = seconds(alerting.keep_firing_for_ms);
-            shown["annotations"] = json!(alerting.annotations);
-            shown["alerts"] = match self.excludes_alerts {
+            let highest_state =
+                alerts.iter().map(|(_, alert)| alert.state).max().unwrap_or(AlertState::Inactive);
+            rendered["state"] = json!(if health == "unknown" { "unknown" } else { highest_state.as_str() });
+            rendered["duration"] = json_seconds(alerting.for_ms);
+            rendered["keepFiringFor"] = json_seconds(alerting.keep_firing_for_ms);
+            rendered["annotations"] = json!(alerting.annotations);
+            rendered["alerts"] = match self.excludes_alerts {
                 true => Value::Null,
-                false => alerts.into_iter().map(alert).collect(),
+                false => alerts.into_iter().map(render_alert).collect(),
             };
         }
-        shown
+        rendered
     }
 }
 
 /// Returns the timing of a rule's last evaluation. Falls back to the group's timing if the rule was evaluated
 /// only by range queries, which are not timed per rule.
-fn ran(known: Option<&Known>, state: Option<&RuleState>, at: usize) -> Ran {
-    let own = known.and_then(|known| known.rules.get(at)).filter(|ran| ran.began_ms > 0);
-    let of_round = || known.filter(|_| state.is_some_and(|state| state.last_round_ms().is_some()));
-    own.or_else(|| of_round().map(|known| &known.round)).cloned().unwrap_or_default()
+fn rule_stats(status: Option<&GroupStatus>, state: Option<&RuleState>, index: usize) -> EvaluationStats {
+    let per_rule =
+        status.and_then(|status| status.rule_stats.get(index)).filter(|stats| stats.started_ms > 0);
+    let group_status = || status.filter(|_| state.is_some_and(|state| state.last_eval_ms().is_some()));
+    per_rule.or_else(|| group_status().map(|status| &status.group_stats)).cloned().unwrap_or_default()
 }
 
 /// Renders all pending and firing alerts.
-pub(super) fn alerts(groups: &[Shown]) -> Vec<Value> {
-    let known = groups.iter().filter_map(|of| of.known.as_ref());
-    let rules = known.flat_map(|known| known.state.rules());
-    let here = rules.flat_map(|(_, state)| state.active_alerts()).map(alert);
-    let others = groups.iter().filter_map(|of| of.elsewhere.as_ref()?["rules"].as_array()).flatten();
-    here.chain(others.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned()).collect()
+pub(super) fn render_alerts(groups: &[GroupView]) -> Vec<Value> {
+    let status = groups.iter().filter_map(|view| view.status.as_ref());
+    let rules = status.flat_map(|status| status.state.rules());
+    let local = rules.flat_map(|(_, state)| state.active_alerts()).map(render_alert);
+    let peer_rules = groups.iter().filter_map(|view| view.peer_json.as_ref()?["rules"].as_array()).flatten();
+    local.chain(peer_rules.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned()).collect()
 }
 
-fn alert((labels, alert): (&Labels, &Alert)) -> Value {
+fn render_alert((labels, alert): (&Labels, &Alert)) -> Value {
     let labels: serde_json::Map<String, Value> =
         labels.iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
-    let mut shown = json!({
+    let mut rendered = json!({
         "labels": labels,
         "annotations": alert.annotations,
         "state": alert.state.as_str(),
-        "activeAt": moment(alert.active_since_ms),
-        "value": number(alert.value),
+        "activeAt": format_timestamp(alert.active_since_ms),
+        "value": format_go_float(alert.value),
     });
     if let Some(since_ms) = alert.keep_firing_since_ms {
-        shown["keepFiringSince"] = json!(moment(since_ms));
+        rendered["keepFiringSince"] = json!(format_timestamp(since_ms));
     }
-    shown
+    rendered
 }
 
-fn switch(name: &str, value: &str) -> Result<bool, String> {
+fn parse_bool(name: &str, value: &str) -> Result<bool, String> {
     match value {
         "true" | "1" | "t" => Ok(true),
         "false" | "0" | "f" | "" => Ok(false),
-        _ => Err(format!("{name} is {value:?}: use true or false")),
+        _ => Err(format!("invalid {name} value {value:?}; use true or false")),
     }
 }
 
-fn time(ran: &Ran) -> String {
-    if ran.began_ms == 0 && ran.took == Duration::ZERO { NEVER.to_owned() } else { moment(ran.began_ms) }
+fn last_evaluation_time(stats: &EvaluationStats) -> String {
+    if stats.started_ms == 0 && stats.duration == Duration::ZERO {
+        GO_ZERO_TIME.to_owned()
+    } else {
+        format_timestamp(stats.started_ms)
+    }
 }
 
 /// Converts milliseconds to seconds. As in Go's JSON encoding, an integral value has no fraction.
-fn seconds(ms: i64) -> Value {
+fn json_seconds(ms: i64) -> Value {
     if ms % 1000 == 0 { json!(ms / 1000) } else { json!(ms as f64 / 1000.0) }
 }
 
 /// Returns the `group_next_token` that identifies a group.
-fn token(key: &GroupKey) -> String {
+fn page_token(key: &GroupKey) -> String {
     hex::encode(Sha256::digest(key.to_string()))
 }
 
 /// Formats a float in Go's exponent notation, such as `1e+00`.
-fn number(value: f64) -> String {
+fn format_go_float(value: f64) -> String {
     if !value.is_finite() {
         let sign = if value.is_nan() {
             ""
@@ -321,24 +334,24 @@ fn number(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn shown(name: &str) -> Shown {
+    fn group_view(name: &str) -> GroupView {
         let text = format!(
             "name: {name}\nrules:\n- {{record: a, expr: up, labels: {{team: x}}}}\n- {{alert: B, expr: up == 0, for: 5m}}\n"
         );
-        let group = Arc::new(RuleGroup::read(&text).unwrap());
+        let group = Arc::new(RuleGroup::parse(&text).unwrap());
         let key = GroupKey { tenant: Tenant::default(), namespace: "f".to_owned(), name: name.to_owned() };
-        Shown { key, group, interval_ms: 30_000, offset_ms: 5000, known: None, elsewhere: None }
+        GroupView { key, group, interval_ms: 30_000, offset_ms: 5000, status: None, peer_json: None }
     }
 
-    fn ask(parameters: &str) -> Result<Value, String> {
+    fn request(parameters: &str) -> Result<Value, String> {
         let pairs = parameters.split('&').filter_map(|pair| pair.split_once('='));
         let pairs: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Asked::read(&pairs)?.answer(&["g1", "g2", "g3"].map(shown))
+        RulesFilter::from_params(&pairs)?.render(&["g1", "g2", "g3"].map(group_view))
     }
 
     /// Returns `group:rule+rule` for each group in a response.
-    fn names(answer: &Value) -> Vec<String> {
-        let groups = answer["groups"].as_array().unwrap().iter();
+    fn names(response: &Value) -> Vec<String> {
+        let groups = response["groups"].as_array().unwrap().iter();
         let names = |group: &Value| {
             let rules = group["rules"].as_array().unwrap().iter();
             let rules: Vec<_> = rules.map(|rule| rule["name"].as_str().unwrap()).collect();
@@ -348,49 +361,51 @@ mod tests {
     }
 
     #[test]
-    fn parameters_choose_groups_and_rules() {
-        assert_eq!(names(&ask("").unwrap()), ["g1:a+B", "g2:a+B", "g3:a+B"]);
-        assert_eq!(names(&ask("type=alert&rule_group[]=g2").unwrap()), ["g2:B"]);
-        assert_eq!(names(&ask("rule_name=a&rule_group=g2&rule_group[]=g3").unwrap()), ["g2:a", "g3:a"]);
-        assert_eq!(names(&ask("file[]=other").unwrap()), Vec::<String>::new());
-        let by_label = Asked::read(&[("match[]".to_owned(), "{team=\"x\"}".to_owned())]).unwrap();
-        assert_eq!(names(&by_label.answer(&[shown("g1")]).unwrap()), ["g1:a"]);
-        for wrong in ["type=both", "match[]={", "group_limit=0", "group_next_token=x", "exclude_alerts=no"] {
-            assert!(ask(wrong).is_err(), "{wrong}");
+    fn parameters_filter_groups_and_rules() {
+        assert_eq!(names(&request("").unwrap()), ["g1:a+B", "g2:a+B", "g3:a+B"]);
+        assert_eq!(names(&request("type=alert&rule_group[]=g2").unwrap()), ["g2:B"]);
+        assert_eq!(names(&request("rule_name=a&rule_group=g2&rule_group[]=g3").unwrap()), ["g2:a", "g3:a"]);
+        assert_eq!(names(&request("file[]=other").unwrap()), Vec::<String>::new());
+        let by_label =
+            RulesFilter::from_params(&[("match[]".to_owned(), "{team=\"x\"}".to_owned())]).unwrap();
+        assert_eq!(names(&by_label.render(&[group_view("g1")]).unwrap()), ["g1:a"]);
+        for invalid in ["type=both", "match[]={", "group_limit=0", "group_next_token=x", "exclude_alerts=no"]
+        {
+            assert!(request(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn the_times_of_rounds_are_told_to_those_who_ask() {
-        let answer = ask("schedule=true").unwrap();
-        let group = &answer["groups"][0];
+    fn schedule_is_included_only_on_request() {
+        let response = request("schedule=true").unwrap();
+        let group = &response["groups"][0];
         let phase = group["phase"].as_f64().unwrap();
         assert!((0.0..30.0).contains(&phase) && group["queryOffset"] == 5, "{group}");
-        assert!(ask("").unwrap()["groups"][0]["phase"].is_null());
+        assert!(request("").unwrap()["groups"][0]["phase"].is_null());
     }
 
     #[test]
-    fn pages_follow_each_other() {
-        let first = ask("group_limit=2").unwrap();
+    fn paginates_with_next_token() {
+        let first = request("group_limit=2").unwrap();
         assert_eq!(names(&first), ["g1:a+B", "g2:a+B"]);
-        let next = first["groupNextToken"].as_str().unwrap();
-        let last = ask(&format!("group_limit=2&group_next_token={next}")).unwrap();
+        let next_token = first["groupNextToken"].as_str().unwrap();
+        let last = request(&format!("group_limit=2&group_next_token={next_token}")).unwrap();
         assert_eq!((names(&last), last.get("groupNextToken")), (vec!["g3:a+B".to_owned()], None));
-        assert!(ask("group_limit=2&group_next_token=x").is_err());
+        assert!(request("group_limit=2&group_next_token=x").is_err());
     }
 
     #[test]
-    fn a_rule_that_never_ran_is_unknown() {
-        let answer = ask("rule_group=g1").unwrap();
-        let [recording, alerting] = [0, 1].map(|at| answer["groups"][0]["rules"][at].clone());
+    fn unevaluated_rule_has_unknown_health() {
+        let response = request("rule_group=g1").unwrap();
+        let [recording, alerting] = [0, 1].map(|index| response["groups"][0]["rules"][index].clone());
         assert_eq!(recording["health"], "unknown");
         assert_eq!((&alerting["state"], &alerting["duration"]), (&json!("unknown"), &json!(300)));
-        assert_eq!((&alerting["lastEvaluation"], &alerting["alerts"]), (&json!(NEVER), &json!([])));
-        assert_eq!(ask("exclude_alerts=true").unwrap()["groups"][0]["rules"][1]["alerts"], Value::Null);
+        assert_eq!((&alerting["lastEvaluation"], &alerting["alerts"]), (&json!(GO_ZERO_TIME), &json!([])));
+        assert_eq!(request("exclude_alerts=true").unwrap()["groups"][0]["rules"][1]["alerts"], Value::Null);
     }
 
     #[test]
-    fn numbers_are_those_of_go() {
+    fn formats_floats_like_go() {
         for (value, text) in [
             (1.0, "1e+00"),
             (0.0, "0e+00"),
@@ -400,7 +415,7 @@ mod tests {
             (f64::NEG_INFINITY, "-Inf"),
             (f64::NAN, "NaN"),
         ] {
-            assert_eq!(number(value), text);
+            assert_eq!(format_go_float(value), text);
         }
     }
 }

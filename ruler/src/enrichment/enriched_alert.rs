@@ -7,68 +7,76 @@ use tricord_alertmanager::Notification;
 use tricord_model::{Labels, Tenant};
 
 use super::enricher::AlertEnricher;
-use super::hints::Hints;
-use crate::incidents::{Cause, Place};
+use super::hints::ServiceHints;
+use crate::incidents::{IncidentCause, ServiceId};
 
 /// An outgoing alert during enrichment.
 pub(super) struct EnrichedAlert {
     /// The labels that the rule produced, without incident labels.
-    pub(super) alert: Labels,
+    pub(super) rule_labels: Labels,
     /// The service that the alert is about.
-    pub(super) place: Option<Place>,
-    pub(super) cause: Option<Cause>,
-    pub(super) notice: Notification,
+    pub(super) service: Option<ServiceId>,
+    pub(super) cause: Option<IncidentCause>,
+    pub(super) notification: Notification,
     pub(super) is_firing: bool,
 }
 
 impl EnrichedAlert {
-    pub(super) fn new(notice: tricord_rules::Notification, tenant: &Tenant, now_ms: i64) -> Self {
-        let labels = notice.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    pub(super) fn new(notification: tricord_rules::AlertNotification, tenant: &Tenant, now_ms: i64) -> Self {
+        let labels = notification.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {
-            place: Place::of(&notice.labels),
+            service: ServiceId::from_labels(&notification.labels),
             cause: None,
-            is_firing: notice.ends_ms > now_ms,
-            notice: Notification {
+            is_firing: notification.ends_ms > now_ms,
+            notification: Notification {
                 tenant: tenant.clone(),
                 labels: labels.collect(),
-                annotations: notice.annotations,
-                starts_at_ms: notice.starts_ms,
-                ends_at_ms: notice.ends_ms,
-                generator_url: notice.generator,
+                annotations: notification.annotations,
+                starts_at_ms: notification.starts_ms,
+                ends_at_ms: notification.ends_ms,
+                generator_url: notification.generator_url,
             },
-            alert: notice.labels,
+            rule_labels: notification.labels,
         }
     }
 
     /// Returns the services whose hints the alert needs: its own service and the likely cause.
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
-        self.place.iter().chain(self.cause.as_ref().map(|cause| &cause.place))
+    pub(super) fn related_services(&self) -> impl Iterator<Item = &ServiceId> {
+        self.service.iter().chain(self.cause.as_ref().map(|cause| &cause.service_id))
     }
 
     /// Adds the configured annotations and the hints of the alert's service, followed by recent changes and
     /// the likely cause.
-    pub(super) fn annotate(&mut self, enricher: &AlertEnricher, known: &BTreeMap<Place, Arc<Hints>>) {
-        let changes: BTreeSet<&str> =
-            self.places().filter_map(|place| known.get(place)?.change.as_deref()).collect();
+    pub(super) fn annotate(
+        &mut self,
+        enricher: &AlertEnricher,
+        hints_by_service: &BTreeMap<ServiceId, Arc<ServiceHints>>,
+    ) {
+        let changes: BTreeSet<&str> = self
+            .related_services()
+            .filter_map(|service| hints_by_service.get(service)?.recent_change.as_deref())
+            .collect();
         let changes = changes.into_iter().collect::<Vec<_>>().join("\n");
-        if let Some(place) = self.place.clone() {
-            enricher.notes(&place.service).for_each(|(name, text)| self.add(name, text));
-            let hints = known.get(&place).into_iter().flat_map(|hints| &hints.annotations);
-            hints.for_each(|(name, text)| self.add(name, text));
+        if let Some(service) = self.service.clone() {
+            enricher
+                .configured_annotations(&service.service)
+                .for_each(|(name, text)| self.add_if_missing(name, text));
+            let hints = hints_by_service.get(&service).into_iter().flat_map(|hints| &hints.annotations);
+            hints.for_each(|(name, text)| self.add_if_missing(name, text));
         }
         if !changes.is_empty() {
-            self.add("recent_changes", &changes);
+            self.add_if_missing("recent_changes", &changes);
         }
         if let Some(cause) = self.cause.take() {
-            self.add("incident_cause", &cause.place.to_string());
-            self.add("incident_evidence", &cause.evidence);
+            self.add_if_missing("incident_cause", &cause.service_id.to_string());
+            self.add_if_missing("incident_evidence", &cause.evidence);
         }
     }
 
     /// Adds an annotation unless the alert already has a non-empty one with that name.
-    fn add(&mut self, name: &str, text: &str) {
-        if self.notice.annotations.get(name).is_none_or(String::is_empty) {
-            self.notice.annotations.insert(name.to_owned(), text.to_owned());
+    fn add_if_missing(&mut self, name: &str, text: &str) {
+        if self.notification.annotations.get(name).is_none_or(String::is_empty) {
+            self.notification.annotations.insert(name.to_owned(), text.to_owned());
         }
     }
 }

@@ -8,13 +8,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tricord_model::Tenant;
 
-use super::hints::{self, Hints, Question};
+use super::hints::{self, HintRequest, ServiceHints};
 use super::lookup_cache::LookupCache;
-use super::pods::Pods;
+use super::pods::PodServices;
 use super::service_graph;
-use crate::config::{Config, ServiceNotes};
-use crate::incidents::{Graph, Place};
-use crate::outside::Queries;
+use crate::config::{Config, ServiceAnnotations};
+use crate::incidents::{ServiceGraph, ServiceId};
+use crate::outside::QueryBackend;
 
 /// Timeout of a lookup. It keeps running after the caller's deadline, so that later notifications can use the
 /// result.
@@ -23,7 +23,7 @@ const GRAPH_TTL: Duration = Duration::from_secs(5);
 const PODS_TTL: Duration = Duration::from_secs(60);
 const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
 /// Alerts of one service that start firing in the same time bucket share their hints.
-const SAME_HINTS_MS: i64 = 5 * 60_000;
+const HINTS_BUCKET_MS: i64 = 5 * 60_000;
 const MAX_GRAPHS: usize = 100;
 const MAX_HINTS: usize = 1000;
 /// Limits concurrent hint lookups, because alert storms tend to happen when the cluster is already busy.
@@ -31,68 +31,83 @@ const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
 /// The enrichment settings and lookup caches, shared by all groups.
 pub(crate) struct AlertEnricher {
-    queries: Arc<dyn Queries>,
-    pub(super) labels: bool,
-    pub(super) hints: bool,
+    queries: Arc<dyn QueryBackend>,
+    pub(super) incidents_enabled: bool,
+    pub(super) hints_enabled: bool,
     pub(super) log_lines: u32,
-    notes: Vec<ServiceNotes>,
-    graphs: LookupCache<Vec<Tenant>, Graph>,
-    pods: LookupCache<Vec<Tenant>, Pods>,
-    found: LookupCache<(Vec<Tenant>, Place, i64), Hints>,
-    turns: Arc<Semaphore>,
+    services: Vec<ServiceAnnotations>,
+    graph_cache: LookupCache<Vec<Tenant>, ServiceGraph>,
+    pod_cache: LookupCache<Vec<Tenant>, PodServices>,
+    hints_cache: LookupCache<(Vec<Tenant>, ServiceId, i64), ServiceHints>,
+    lookup_permits: Arc<Semaphore>,
 }
 
 impl AlertEnricher {
-    pub(crate) fn new(config: &Config, queries: Arc<dyn Queries>) -> Self {
+    pub(crate) fn new(config: &Config, queries: Arc<dyn QueryBackend>) -> Self {
         Self {
             queries,
-            labels: config.incidents,
-            hints: config.hints,
+            incidents_enabled: config.incidents,
+            hints_enabled: config.hints,
             log_lines: config.log_lines,
-            notes: config.services.clone(),
-            graphs: LookupCache::new(GRAPH_TTL, MAX_GRAPHS),
-            pods: LookupCache::new(PODS_TTL, MAX_GRAPHS),
-            found: LookupCache::new(HINTS_TTL, MAX_HINTS),
-            turns: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
+            services: config.services.clone(),
+            graph_cache: LookupCache::new(GRAPH_TTL, MAX_GRAPHS),
+            pod_cache: LookupCache::new(PODS_TTL, MAX_GRAPHS),
+            hints_cache: LookupCache::new(HINTS_TTL, MAX_HINTS),
+            lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
         }
     }
 
     /// Returns the graph of calls between services.
-    pub(super) async fn graph(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Graph>> {
+    pub(super) async fn service_graph(
+        &self,
+        tenants: &[Tenant],
+        now_ms: i64,
+        deadline: Instant,
+    ) -> Option<Arc<ServiceGraph>> {
         let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
-        let look = || async move {
-            timeout(LOOKUP_TIMEOUT, service_graph::read(queries, tenants, now_ms)).await.ok()?
+        let lookup = || async move {
+            timeout(LOOKUP_TIMEOUT, service_graph::load(queries, tenants, now_ms)).await.ok()?
         };
-        self.graphs.get(&key, until, look).await
+        self.graph_cache.get(&key, deadline, lookup).await
     }
 
     /// Returns the mapping from pod names to services.
-    pub(super) async fn pods(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Pods>> {
+    pub(super) async fn pod_services(
+        &self,
+        tenants: &[Tenant],
+        now_ms: i64,
+        deadline: Instant,
+    ) -> Option<Arc<PodServices>> {
         let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
-        let look =
-            || async move { timeout(LOOKUP_TIMEOUT, Pods::read(queries, tenants, now_ms)).await.ok()? };
-        self.pods.get(&key, until, look).await
+        let lookup = || async move {
+            timeout(LOOKUP_TIMEOUT, PodServices::load(queries, tenants, now_ms)).await.ok()?
+        };
+        self.pod_cache.get(&key, deadline, lookup).await
     }
 
     /// Returns the troubleshooting hints for a service.
-    pub(super) async fn look(&self, question: Question, until: Instant) -> Option<Arc<Hints>> {
-        let minutes = question.at_ms / SAME_HINTS_MS;
-        let key = (question.tenants.clone(), question.place.clone(), minutes);
-        let (queries, turns) = (Arc::clone(&self.queries), Arc::clone(&self.turns));
-        let look = || async move {
-            let _turn = turns.acquire().await.ok()?;
-            timeout(LOOKUP_TIMEOUT, hints::look(queries, question)).await.ok()
+    pub(super) async fn service_hints(
+        &self,
+        request: HintRequest,
+        deadline: Instant,
+    ) -> Option<Arc<ServiceHints>> {
+        let bucket = request.time_ms / HINTS_BUCKET_MS;
+        let key = (request.tenants.clone(), request.service_id.clone(), bucket);
+        let (queries, lookup_permits) = (Arc::clone(&self.queries), Arc::clone(&self.lookup_permits));
+        let lookup = || async move {
+            let _permit = lookup_permits.acquire().await.ok()?;
+            timeout(LOOKUP_TIMEOUT, hints::find_hints(queries, request)).await.ok()
         };
-        self.found.get(&key, until, look).await
+        self.hints_cache.get(&key, deadline, lookup).await
     }
 
     /// Returns the annotations that `rules.services` configures for a service, as name-value pairs.
-    pub(super) fn notes(&self, service: &str) -> impl Iterator<Item = (&'static str, &str)> {
-        let notes = self.notes.iter().filter(move |notes| notes.service == service);
-        let pairs = notes.flat_map(|notes| {
-            [("owner", &notes.owner), ("runbook_url", &notes.runbook_url), ("urgency", &notes.urgency)]
+    pub(super) fn configured_annotations(&self, service: &str) -> impl Iterator<Item = (&'static str, &str)> {
+        let entries = self.services.iter().filter(move |entries| entries.service == service);
+        let pairs = entries.flat_map(|entry| {
+            [("owner", &entry.owner), ("runbook_url", &entry.runbook_url), ("urgency", &entry.urgency)]
         });
         pairs.filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.as_str()))
     }

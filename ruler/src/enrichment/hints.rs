@@ -7,25 +7,25 @@ use std::sync::Arc;
 
 use reqwest::Url;
 use tricord_model::{Tenant, escape_regexp};
-use tricord_promql::value::Grid;
-use tricord_rules::{Expression, Language, elements_at};
+use tricord_promql::value::EvalGrid;
+use tricord_rules::{QueryLanguage, RuleExpression, samples_at_step};
 
-use crate::incidents::Place;
-use crate::outside::{Failure, Queries, Trace};
+use crate::incidents::ServiceId;
+use crate::outside::{BackendError, QueryBackend, TraceMatch};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// How far before the alert to search for traces and logs.
-const BEFORE_MS: i64 = 10 * MINUTE_MS;
+const LOOKBACK_MS: i64 = 10 * MINUTE_MS;
 /// If no trace failed, the hint links to the slowest among this number of recent traces.
-const TRACES: u32 = 20;
-const MAX_CHARS: usize = 240;
+const MAX_TRACES: u32 = 20;
+const MAX_LINE_CHARS: usize = 240;
 /// Maximum number of versions to check against older spans.
 const MAX_VERSIONS: usize = 3;
 
 /// Resource attributes, as label names, and the annotation that each one provides. The first match wins. The
 /// version is queried, but is not an annotation.
-const ATTRIBUTES: [(&str, &str); 8] = [
+const ATTRIBUTE_ANNOTATIONS: [(&str, &str); 8] = [
     ("service_owner", "owner"),
     ("owner", "owner"),
     ("team", "owner"),
@@ -35,205 +35,219 @@ const ATTRIBUTES: [(&str, &str); 8] = [
     ("service_criticality", "urgency"),
     ("service_version", ""),
 ];
-const VERSION: &str = "service_version";
+const VERSION_LABEL: &str = "service_version";
 
 /// The parameters of a hint lookup.
-pub(super) struct Question {
+pub(super) struct HintRequest {
     pub(super) tenants: Vec<Tenant>,
-    pub(super) place: Place,
+    pub(super) service_id: ServiceId,
     /// When the alert started firing, in milliseconds.
-    pub(super) at_ms: i64,
+    pub(super) time_ms: i64,
     /// The number of log lines to include.
-    pub(super) lines: u32,
+    pub(super) log_lines: u32,
     /// The base URL for links.
     pub(super) external_url: String,
 }
 
 /// The troubleshooting hints for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Hints {
+pub(super) struct ServiceHints {
     /// Values by annotation name.
     pub(super) annotations: BTreeMap<String, String>,
     /// A description of the versions that appeared within the last hour.
-    pub(super) change: Option<String>,
+    pub(super) recent_change: Option<String>,
 }
 
 /// Resource attributes, keyed by their label names.
-type Resource = BTreeMap<String, String>;
+type ResourceAttributes = BTreeMap<String, String>;
 
 /// Quotes `text` as a string literal that is valid in PromQL, LogQL and TraceQL.
-pub(super) fn quoted(text: &str) -> String {
+pub(super) fn quote_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 /// Searches traces, `target_info` and logs concurrently, and then checks for new versions.
-pub(super) async fn look(queries: Arc<dyn Queries>, question: Question) -> Hints {
-    let look = Look { queries: &*queries, question: &question };
-    let at_ms = question.at_ms;
-    let now = at_ms.saturating_sub(BEFORE_MS)..at_ms.saturating_add(MINUTE_MS);
+pub(super) async fn find_hints(queries: Arc<dyn QueryBackend>, request: HintRequest) -> ServiceHints {
+    let lookup = HintLookup { queries: &*queries, request: &request };
+    let time_ms = request.time_ms;
+    let time_range = time_ms.saturating_sub(LOOKBACK_MS)..time_ms.saturating_add(MINUTE_MS);
     let (failed, newest, resources, lines) = tokio::join!(
-        look.traces("&& status = error", now.clone(), 1),
-        look.traces("", now.clone(), TRACES),
-        look.resources(at_ms),
-        look.lines(now),
+        lookup.search_traces("&& status = error", time_range.clone(), 1),
+        lookup.search_traces("", time_range.clone(), MAX_TRACES),
+        lookup.target_resources(time_ms),
+        lookup.error_logs(time_range),
     );
-    let (failed, newest) = (found(failed), found(newest));
-    let mut hints = Hints::default();
+    let (failed, newest) = (ok_or_empty(failed), ok_or_empty(newest));
+    let mut hints = ServiceHints::default();
     let slowest = newest.iter().max_by_key(|trace| trace.duration_ms);
     if let Some(trace) = failed.first().or(slowest) {
-        hints.set("trace_url", look.link(&format!("api/v1/traces/{}/analysis", trace.id), &[]));
+        hints.set_if_missing(
+            "trace_url",
+            lookup.build_url(&format!("api/v1/traces/{}/analysis", trace.id), &[]),
+        );
     }
     if let Some((query, range, lines)) = lines {
         let [start, end] = [range.start, range.end].map(|ms| format!("{ms}000000"));
         let params = [("query", query.as_str()), ("start", start.as_str()), ("end", end.as_str())];
-        hints.set("logs_url", look.link("loki/api/v1/query_range", &params));
-        if question.lines > 0 {
-            hints.set("log_lines", lines.join("\n"));
+        hints.set_if_missing("logs_url", lookup.build_url("loki/api/v1/query_range", &params));
+        if request.log_lines > 0 {
+            hints.set_if_missing("log_lines", lines.join("\n"));
         }
     }
-    let of_spans: Vec<Resource> = failed.iter().chain(&newest).map(resource).collect();
-    for (attribute, annotation) in ATTRIBUTES {
-        let value = resources.iter().chain(&of_spans).find_map(|resource| resource.get(attribute));
+    let span_resources: Vec<ResourceAttributes> = failed.iter().chain(&newest).map(trace_resource).collect();
+    for (attribute, annotation) in ATTRIBUTE_ANNOTATIONS {
+        let value = resources.iter().chain(&span_resources).find_map(|resource| resource.get(attribute));
         if let Some(value) = value.filter(|_| !annotation.is_empty()) {
-            hints.set(annotation, value.clone());
+            hints.set_if_missing(annotation, value.clone());
         }
     }
-    let (of_resources, of_spans) = (versions(&resources), versions(&of_spans));
-    let new = match of_resources.is_empty() {
-        false => look.new_resources(of_resources).await,
-        true => look.new_in_spans(of_spans).await,
+    let (target_versions, span_versions) = (versions(&resources), versions(&span_resources));
+    let new_versions = match target_versions.is_empty() {
+        false => lookup.new_versions_in_target_info(target_versions).await,
+        true => lookup.new_versions_in_spans(span_versions).await,
     };
-    if !new.is_empty() {
-        let new = new.into_iter().collect::<Vec<_>>().join(", ");
-        let service = &question.place.service;
-        hints.change = Some(cut(&format!("{service} has version {new} since less than an hour")));
+    if !new_versions.is_empty() {
+        let new_versions = new_versions.into_iter().collect::<Vec<_>>().join(", ");
+        let service = &request.service_id.service;
+        hints.recent_change =
+            Some(truncate_line(&format!("{service} changed to version {new_versions} within the last hour")));
     }
     hints
 }
 
-impl Hints {
-    fn set(&mut self, name: &str, text: String) {
+impl ServiceHints {
+    fn set_if_missing(&mut self, name: &str, text: String) {
         self.annotations.entry(name.to_owned()).or_insert(text);
     }
 }
 
-struct Look<'a> {
-    queries: &'a dyn Queries,
-    question: &'a Question,
+struct HintLookup<'a> {
+    queries: &'a dyn QueryBackend,
+    request: &'a HintRequest,
 }
 
-impl Look<'_> {
-    fn link(&self, path: &str, params: &[(&str, &str)]) -> String {
+impl HintLookup<'_> {
+    fn build_url(&self, path: &str, params: &[(&str, &str)]) -> String {
         let query = Url::parse_with_params("http://here", params).ok();
         let query = query.as_ref().and_then(Url::query).filter(|query| !query.is_empty());
         let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-        format!("{}/{path}{query}", self.question.external_url.trim_end_matches('/'))
+        format!("{}/{path}{query}", self.request.external_url.trim_end_matches('/'))
     }
 
-    async fn traces(&self, more: &str, time_ms: Range<i64>, limit: u32) -> Result<Vec<Trace>, Failure> {
-        let Place { service, environment } = &self.question.place;
-        let environment = environment.as_deref().map(quoted).map(|name| {
+    async fn search_traces(
+        &self,
+        extra_filter: &str,
+        range_ms: Range<i64>,
+        limit: u32,
+    ) -> Result<Vec<TraceMatch>, BackendError> {
+        let ServiceId { service, environment } = &self.request.service_id;
+        let environment = environment.as_deref().map(quote_string).map(|name| {
             format!(
                 " && (resource.deployment.environment.name = {name} || resource.deployment.environment = {name})"
             )
         });
         let query = format!(
-            "{{ resource.service.name = {}{} {more} }} | select(resource.service.version, \
+            "{{ resource.service.name = {}{} {extra_filter} }} | select(resource.service.version, \
              resource.service.criticality, resource.service.owner, resource.owner, resource.team, \
              resource.service.runbook_url, resource.runbook_url, resource.runbook)",
-            quoted(service),
+            quote_string(service),
             environment.unwrap_or_default(),
         );
-        self.queries.traces(&self.question.tenants, &query, time_ms, limit).await
+        self.queries.search_traces(&self.request.tenants, &query, range_ms, limit).await
     }
 
     /// Returns the query for the service's error logs, its time range and the newest matching lines, or
     /// `None` if there are no such lines.
-    async fn lines(&self, time_ms: Range<i64>) -> Option<(String, Range<i64>, Vec<String>)> {
-        let Place { service, environment } = &self.question.place;
+    async fn error_logs(&self, range_ms: Range<i64>) -> Option<(String, Range<i64>, Vec<String>)> {
+        let ServiceId { service, environment } = &self.request.service_id;
         let mut query =
-            format!("{{service_name={}}} | detected_level=~\"error|critical|fatal\"", quoted(service));
+            format!("{{service_name={}}} | detected_level=~\"error|critical|fatal\"", quote_string(service));
         if let Some(environment) = environment {
             // Also match lines without an environment, because they may belong to any.
-            let name = quoted(&format!("|{}", escape_regexp(environment)));
+            let name = quote_string(&format!("|{}", escape_regexp(environment)));
             query += &format!(" | deployment_environment_name=~{name} | deployment_environment=~{name}");
         }
         // Fetch at least one line, to find out whether there are any errors.
-        let limit = self.question.lines.max(1);
-        let lines = self.queries.lines(&self.question.tenants, &query, time_ms.clone(), limit).await;
-        let lines: Vec<String> = found(lines).iter().map(|line| cut(line)).collect();
-        (!lines.is_empty()).then_some((query, time_ms, lines))
+        let limit = self.request.log_lines.max(1);
+        let lines = self.queries.search_logs(&self.request.tenants, &query, range_ms.clone(), limit).await;
+        let lines: Vec<String> = ok_or_empty(lines).iter().map(|line| truncate_line(line)).collect();
+        (!lines.is_empty()).then_some((query, range_ms, lines))
     }
 
     /// Returns the service's resource attributes from `target_info` at `time_ms`.
-    async fn resources(&self, time_ms: i64) -> Vec<Resource> {
-        let Place { service, environment } = &self.question.place;
-        let job = quoted(&format!("(.+/)?{}", escape_regexp(service)));
+    async fn target_resources(&self, time_ms: i64) -> Vec<ResourceAttributes> {
+        let ServiceId { service, environment } = &self.request.service_id;
+        let job = quote_string(&format!("(.+/)?{}", escape_regexp(service)));
         let environment = environment.as_ref().map(|name| {
-            let name = quoted(&format!("|{}", escape_regexp(name)));
+            let name = quote_string(&format!("|{}", escape_regexp(name)));
             format!(",deployment_environment_name=~{name},deployment_environment=~{name}")
         });
-        let names = ATTRIBUTES.map(|(attribute, _)| attribute).join(", ");
+        let names = ATTRIBUTE_ANNOTATIONS.map(|(attribute, _)| attribute).join(", ");
         let query =
             format!("group by ({names}) (target_info{{job=~{job}{}}})", environment.unwrap_or_default());
-        let Ok(expression) = Expression::read(&query, Some(Language::PromQl)) else { return Vec::new() };
-        let value = self.queries.ask(&self.question.tenants, &expression, Grid::instant(time_ms)).await;
+        let Ok(expression) = RuleExpression::parse(&query, Some(QueryLanguage::PromQl)) else {
+            return Vec::new();
+        };
+        let value =
+            self.queries.evaluate_query(&self.request.tenants, &expression, EvalGrid::instant(time_ms)).await;
         let Ok(value) = value else { return Vec::new() };
         let pairs = |labels: tricord_model::Labels| {
             labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
-        let elements = elements_at(&value, 0).unwrap_or_default();
-        elements.into_iter().map(|element| pairs(element.labels)).collect()
+        let samples = samples_at_step(&value, 0).unwrap_or_default();
+        samples.into_iter().map(|sample| pairs(sample.labels)).collect()
     }
 
     /// Returns the `versions` that were not in `target_info` an hour before the alert. Returns an empty set
     /// if `target_info` had no versions then.
-    async fn new_resources(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
-        let before = self::versions(&self.resources(self.question.at_ms.saturating_sub(HOUR_MS)).await);
+    async fn new_versions_in_target_info(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
+        let before =
+            self::versions(&self.target_resources(self.request.time_ms.saturating_sub(HOUR_MS)).await);
         if before.is_empty() { before } else { versions.difference(&before).cloned().collect() }
     }
 
     /// Returns the `versions` that no span had between two hours and one hour before the alert. Returns an
     /// empty set if the service had no spans then.
-    async fn new_in_spans(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
-        let until_ms = self.question.at_ms.saturating_sub(HOUR_MS);
+    async fn new_versions_in_spans(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
+        let until_ms = self.request.time_ms.saturating_sub(HOUR_MS);
         let before = until_ms.saturating_sub(HOUR_MS)..until_ms;
-        let mut new = BTreeSet::new();
+        let mut new_versions = BTreeSet::new();
         // If a query fails, the version does not count as new.
-        let is_there =
-            async |more: &str| self.traces(more, before.clone(), 1).await.map(|all| !all.is_empty());
-        if versions.is_empty() || !matches!(is_there("").await, Ok(true)) {
-            return new;
+        let has_spans = async |extra_filter: &str| {
+            self.search_traces(extra_filter, before.clone(), 1).await.map(|traces| !traces.is_empty())
+        };
+        if versions.is_empty() || !matches!(has_spans("").await, Ok(true)) {
+            return new_versions;
         }
         for version in versions.into_iter().take(MAX_VERSIONS) {
-            let of_version = format!("&& resource.service.version = {}", quoted(&version));
-            if matches!(is_there(&of_version).await, Ok(false)) {
-                new.insert(version);
+            let version_filter = format!("&& resource.service.version = {}", quote_string(&version));
+            if matches!(has_spans(&version_filter).await, Ok(false)) {
+                new_versions.insert(version);
             }
         }
-        new
+        new_versions
     }
 }
 
 /// Logs a failed lookup and treats it as an empty result.
-fn found<T>(answer: Result<Vec<T>, Failure>) -> Vec<T> {
-    answer.unwrap_or_else(|error| {
-        tracing::debug!(%error, "an alert goes out without a part of what is known of its service");
+fn ok_or_empty<T>(result: Result<Vec<T>, BackendError>) -> Vec<T> {
+    result.unwrap_or_else(|error| {
+        tracing::debug!(%error, "hint lookup failed; sending the alert without this hint");
         Vec::new()
     })
 }
 
-fn resource(trace: &Trace) -> Resource {
+fn trace_resource(trace: &TraceMatch) -> ResourceAttributes {
     trace.attributes.iter().map(|(name, value)| (name.replace('.', "_"), value.clone())).collect()
 }
 
-fn versions(resources: &[Resource]) -> BTreeSet<String> {
-    resources.iter().filter_map(|resource| resource.get(VERSION)).cloned().collect()
+fn versions(resources: &[ResourceAttributes]) -> BTreeSet<String> {
+    resources.iter().filter_map(|resource| resource.get(VERSION_LABEL)).cloned().collect()
 }
 
 /// Truncates `text` to [`MAX_LINE_CHARS`] and replaces control characters with spaces.
-fn cut(text: &str) -> String {
+fn truncate_line(text: &str) -> String {
     let mut chars = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
-    let begin: String = chars.by_ref().take(MAX_CHARS).collect();
-    if chars.next().is_some() { begin + "…" } else { begin }
+    let prefix: String = chars.by_ref().take(MAX_LINE_CHARS).collect();
+    if chars.next().is_some() { prefix + "…" } else { prefix }
 }

@@ -1,8 +1,8 @@
 //! The incident labels and hints that each alert of a group was sent with.
 //!
 //! Alertmanager identifies an alert by its labels, so they must not change until the alert resolves, even if
-//! another ruler takes over the group. Each alert therefore writes a sample of [`INCIDENTS`] when it begins
-//! to fire and periodically afterwards. The next ruler reads these samples back.
+//! another ruler takes over the group. Each alert therefore writes a sample of [`INCIDENT_METRIC`] when it
+//! begins to fire and periodically afterwards. The next ruler reads these samples back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use tricord_promql::value::QueryValue;
 use tricord_rules::{AlertState, GroupState};
 
 use super::enricher::AlertEnricher;
-use super::hints::{Hints, quoted};
-use crate::incidents::{Cause, Incident, Place, Role};
-use crate::outside::Failure;
-use crate::round::Evaluation;
+use super::hints::{ServiceHints, quote_string};
+use crate::incidents::{Incident, IncidentCause, IncidentRole, ServiceId};
+use crate::outside::BackendError;
+use crate::round::GroupEvaluator;
 
 /// The metric that stores each alert's labels together with its incident labels.
-const INCIDENTS: &str = "tricord_alert_incident";
-pub(super) const INCIDENT: &str = "incident";
-pub(super) const INCIDENT_ROLE: &str = "incident_role";
+const INCIDENT_METRIC: &str = "tricord_alert_incident";
+pub(super) const INCIDENT_LABEL: &str = "incident";
+pub(super) const INCIDENT_ROLE_LABEL: &str = "incident_role";
 /// How often the assignment of an alert that keeps firing is written again.
-const WRITE_EVERY_MS: i64 = 6 * 3_600_000;
+const REWRITE_INTERVAL_MS: i64 = 6 * 3_600_000;
 /// How long an unused assignment is retained. This is longer than resolved alerts are resent.
-const KEPT_MS: i64 = 20 * 60_000;
+const ASSIGNMENT_TTL_MS: i64 = 20 * 60_000;
 
 /// The incident assignments of all alerts of a group.
 #[derive(Clone, Debug, Default)]
@@ -44,24 +44,24 @@ pub(super) struct IncidentAssignment {
     /// When the assignment was last stored, or 0 if it has not been stored.
     stored_ms: i64,
     /// The hints for the alert's service and for the likely cause.
-    pub(super) hints: BTreeMap<Place, Arc<Hints>>,
+    pub(super) hints: BTreeMap<ServiceId, Arc<ServiceHints>>,
     /// The most recently identified cause.
-    pub(super) cause: Option<Cause>,
-    used_ms: i64,
+    pub(super) cause: Option<IncidentCause>,
+    last_used_ms: i64,
 }
 
 impl IncidentAssignment {
     fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let role = self.role.as_deref().map(|role| (INCIDENT_ROLE, role));
-        self.incident.as_deref().map(|id| (INCIDENT, id)).into_iter().chain(role)
+        let role = self.role.as_deref().map(|role| (INCIDENT_ROLE_LABEL, role));
+        self.incident.as_deref().map(|id| (INCIDENT_LABEL, id)).into_iter().chain(role)
     }
 
-    fn is_due(&self, now_ms: i64) -> bool {
-        self.stored_ms == 0 || now_ms.saturating_sub(self.stored_ms) >= WRITE_EVERY_MS
+    fn needs_write(&self, now_ms: i64) -> bool {
+        self.stored_ms == 0 || now_ms.saturating_sub(self.stored_ms) >= REWRITE_INTERVAL_MS
     }
 
     /// Adds the incident labels to an alert's labels.
-    pub(super) fn put(&self, labels: &mut BTreeMap<String, String>) {
+    pub(super) fn add_labels_to(&self, labels: &mut BTreeMap<String, String>) {
         labels.extend(self.labels().map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
 }
@@ -69,92 +69,97 @@ impl IncidentAssignment {
 impl IncidentAssignments {
     /// Returns the assignment of the alert that started firing at `starts_ms`. A new assignment gets its
     /// labels from `incident`, unless the alert already has incident labels of its own.
-    pub(super) fn of(
+    pub(super) fn get_or_assign(
         &mut self,
         alert: &Labels,
         starts_ms: i64,
         now_ms: i64,
         incident: impl FnOnce() -> Option<Incident>,
     ) -> &mut IncidentAssignment {
-        let is_old = starts_ms <= self.taken_over_ms;
-        let mark = self.by_alert.entry(alert.clone()).or_default();
-        if mark.starts_ms != starts_ms && !(is_old && mark.starts_ms > 0) {
-            *mark = IncidentAssignment { starts_ms, ..IncidentAssignment::default() };
-            let has_own = [INCIDENT, INCIDENT_ROLE].iter().any(|name| alert.get(name).is_some());
+        let predates_takeover = starts_ms <= self.taken_over_ms;
+        let assignment = self.by_alert.entry(alert.clone()).or_default();
+        if assignment.starts_ms != starts_ms && !(predates_takeover && assignment.starts_ms > 0) {
+            *assignment = IncidentAssignment { starts_ms, ..IncidentAssignment::default() };
+            let has_own_labels =
+                [INCIDENT_LABEL, INCIDENT_ROLE_LABEL].iter().any(|name| alert.get(name).is_some());
             // If the previous ruler sent the alert without incident labels, adding them now would change its
             // identity.
-            let may_be_sent = starts_ms < self.taken_over_ms;
-            let found = if has_own || may_be_sent { None } else { incident() };
-            if let Some(Incident { id, role, .. }) = found {
-                mark.incident = Some(id);
-                mark.role = role.map(Role::as_str).map(str::to_owned);
+            let may_have_been_sent = starts_ms < self.taken_over_ms;
+            let assigned = if has_own_labels || may_have_been_sent { None } else { incident() };
+            if let Some(Incident { id, role, .. }) = assigned {
+                assignment.incident = Some(id);
+                assignment.role = role.map(IncidentRole::as_str).map(str::to_owned);
             }
         }
-        mark.used_ms = now_ms;
-        mark
+        assignment.last_used_ms = now_ms;
+        assignment
     }
 
     /// Returns whether the alert's incident labels are already fixed, so that no lookup is needed.
-    pub(super) fn know(&self, alert: &Labels, starts_ms: i64) -> bool {
+    pub(super) fn is_assigned(&self, alert: &Labels, starts_ms: i64) -> bool {
         starts_ms < self.taken_over_ms
-            || self.by_alert.get(alert).is_some_and(|mark| mark.starts_ms == starts_ms)
+            || self.by_alert.get(alert).is_some_and(|assignment| assignment.starts_ms == starts_ms)
     }
 
     /// Returns the hints already found for an alert.
-    pub(super) fn hints(&self, alert: &Labels) -> Option<&BTreeMap<Place, Arc<Hints>>> {
-        self.by_alert.get(alert).map(|mark| &mark.hints)
+    pub(super) fn hints(&self, alert: &Labels) -> Option<&BTreeMap<ServiceId, Arc<ServiceHints>>> {
+        self.by_alert.get(alert).map(|assignment| &assignment.hints)
     }
 
     /// Removes the assignments of alerts that are no longer sent. A firing alert uses its assignment about
     /// every `resend_ms`.
-    pub(super) fn tidy(&mut self, now_ms: i64, resend_ms: i64) {
-        let since_ms = now_ms.saturating_sub(KEPT_MS).saturating_sub(resend_ms.saturating_mul(4));
-        self.by_alert.retain(|_, mark| mark.used_ms >= since_ms);
+    pub(super) fn evict_expired(&mut self, now_ms: i64, resend_ms: i64) {
+        let since_ms = now_ms.saturating_sub(ASSIGNMENT_TTL_MS).saturating_sub(resend_ms.saturating_mul(4));
+        self.by_alert.retain(|_, assignment| assignment.last_used_ms >= since_ms);
     }
 
     /// Returns samples for the assignments that are new or due to be rewritten. Rewriting is necessary
     /// because an alert can fire for longer than the retention period.
-    pub(super) fn unwritten(&self, now_ms: i64) -> Vec<(Labels, Sample)> {
-        let sample = |(alert, mark): (&Labels, &IncidentAssignment)| {
+    pub(super) fn samples_to_write(&self, now_ms: i64) -> Vec<(Labels, Sample)> {
+        let sample = |(alert, assignment): (&Labels, &IncidentAssignment)| {
             let mut labels = alert.to_builder();
-            labels.set(METRIC_NAME, INCIDENTS);
-            mark.labels().for_each(|(name, value)| {
+            labels.set(METRIC_NAME, INCIDENT_METRIC);
+            assignment.labels().for_each(|(name, value)| {
                 labels.set(name, value);
             });
-            let time_ms = if mark.stored_ms == 0 { mark.starts_ms } else { now_ms };
+            let time_ms = if assignment.stored_ms == 0 { assignment.starts_ms } else { now_ms };
             (labels.finish(), Sample::float(time_ms, 1.0))
         };
-        let due = self.by_alert.iter().filter(|(_, mark)| mark.incident.is_some() && mark.is_due(now_ms));
+        let due = self
+            .by_alert
+            .iter()
+            .filter(|(_, assignment)| assignment.incident.is_some() && assignment.needs_write(now_ms));
         due.map(sample).collect()
     }
 
     /// Records that the result of `samples_to_write` at `now_ms` was stored.
-    pub(super) fn written(&mut self, now_ms: i64) {
-        for mark in self.by_alert.values_mut() {
-            if mark.is_due(now_ms) {
-                mark.stored_ms = now_ms;
+    pub(super) fn mark_written(&mut self, now_ms: i64) {
+        for assignment in self.by_alert.values_mut() {
+            if assignment.needs_write(now_ms) {
+                assignment.stored_ms = now_ms;
             }
         }
     }
 
     /// Loads the assignments that a previous ruler stored.
-    fn read(&mut self, value: &QueryValue, now_ms: i64) {
+    fn load(&mut self, value: &QueryValue, now_ms: i64) {
         let QueryValue::Matrix(series) = value else { return };
         for (labels, points) in series {
             let Some(starts_ms) = points.t_ms.last().copied() else { continue };
-            let alert = labels.filtered(|name| ![METRIC_NAME, INCIDENT, INCIDENT_ROLE].contains(&name));
-            let mark = self.by_alert.entry(alert).or_default();
+            let alert =
+                labels.filtered(|name| ![METRIC_NAME, INCIDENT_LABEL, INCIDENT_ROLE_LABEL].contains(&name));
+            let assignment = self.by_alert.entry(alert).or_default();
             // Keep the newest assignment, because the same alert may have fired earlier in a different
             // incident.
-            if mark.starts_ms < starts_ms {
+            if assignment.starts_ms < starts_ms {
                 let value = |name| labels.get(name).map(str::to_owned);
-                let (incident, role) = (value(INCIDENT), value(INCIDENT_ROLE));
-                *mark = IncidentAssignment {
+                let (incident, role) = (value(INCIDENT_LABEL), value(INCIDENT_ROLE_LABEL));
+                *assignment = IncidentAssignment {
                     starts_ms,
                     incident,
                     role,
                     stored_ms: starts_ms,
-                    used_ms: now_ms,
+                    last_used_ms: now_ms,
                     ..IncidentAssignment::default()
                 };
             }
@@ -171,13 +176,13 @@ impl AlertEnricher {
     /// would treat the alerts as new.
     pub(crate) async fn restore_assignments(
         &self,
-        evaluation: &Evaluation,
+        evaluator: &GroupEvaluator,
         state: &GroupState,
-        done_ms: i64,
+        last_eval_ms: i64,
         stored_until_ms: i64,
         now_ms: i64,
-    ) -> Result<IncidentAssignments, Failure> {
-        let mut marks =
+    ) -> Result<IncidentAssignments, BackendError> {
+        let mut assignments =
             IncidentAssignments { taken_over_ms: stored_until_ms, ..IncidentAssignments::default() };
         let alerting = state.rules().filter(|(rule, _)| rule.alerting().is_some());
         let names: Vec<String> = alerting.map(|(rule, _)| escape_regexp(&rule.name)).collect();
@@ -185,30 +190,33 @@ impl AlertEnricher {
         let firing = firing.filter(|(_, alert)| alert.state == AlertState::Firing);
         let oldest_ms = firing.filter_map(|(_, alert)| alert.fired_ms).min();
         // Replayed evaluations can also produce alerts.
-        let oldest_ms = oldest_ms.or((done_ms < stored_until_ms).then_some(done_ms));
-        let Some(oldest_ms) = oldest_ms.filter(|_| self.labels && !names.is_empty()) else {
-            return Ok(marks);
+        let oldest_ms = oldest_ms.or((last_eval_ms < stored_until_ms).then_some(last_eval_ms));
+        let Some(oldest_ms) = oldest_ms.filter(|_| self.incidents_enabled && !names.is_empty()) else {
+            return Ok(assignments);
         };
         // Assignments are rewritten every `REWRITE_INTERVAL_MS`, so two intervals are enough. After a longer
         // outage, Alertmanager has expired the alerts anyway.
-        let range_ms =
-            now_ms.saturating_sub(oldest_ms.min(done_ms)).min(2 * WRITE_EVERY_MS).saturating_add(2000);
-        let query = format!("{INCIDENTS}{{alertname=~{}}}[{range_ms}ms]", quoted(&names.join("|")));
-        match evaluation.read_back(&query, now_ms.saturating_add(1000)).await {
-            Ok(value) => marks.read(&value, now_ms),
-            Err(failure @ Failure::Passing(_)) => return Err(failure),
+        let range_ms = now_ms
+            .saturating_sub(oldest_ms.min(last_eval_ms))
+            .min(2 * REWRITE_INTERVAL_MS)
+            .saturating_add(2000);
+        let query =
+            format!("{INCIDENT_METRIC}{{alertname=~{}}}[{range_ms}ms]", quote_string(&names.join("|")));
+        match evaluator.query_own_tenant(&query, now_ms.saturating_add(1000)).await {
+            Ok(value) => assignments.load(&value, now_ms),
+            Err(failure @ BackendError::Transient(_)) => return Err(failure),
             // Retrying would not help, and the group must still be evaluated.
             Err(error) => {
-                tracing::warn!(group = %evaluation.key, %error, "alerts that fire lose their incidents")
+                tracing::warn!(group = %evaluator.key, %error, "failed to restore incident labels; firing alerts will be sent without them")
             }
         }
-        Ok(marks)
+        Ok(assignments)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::Points;
+    use tricord_model::SeriesPoints;
 
     use super::*;
 
@@ -217,50 +225,59 @@ mod tests {
     }
 
     fn incident(id: &str) -> Option<Incident> {
-        Some(Incident { id: id.to_owned(), role: Some(Role::Symptom), cause: None })
+        Some(Incident { id: id.to_owned(), role: Some(IncidentRole::Symptom), cause: None })
     }
 
-    fn label(marks: &mut IncidentAssignments, alert: &Labels, starts_ms: i64, now: &str) -> String {
-        let mark = marks.of(alert, starts_ms, 5000, || incident(now));
-        mark.incident.clone().unwrap_or_default()
+    fn assigned_incident(
+        assignments: &mut IncidentAssignments,
+        alert: &Labels,
+        starts_ms: i64,
+        current_incident: &str,
+    ) -> String {
+        let assignment = assignments.get_or_assign(alert, starts_ms, 5000, || incident(current_incident));
+        assignment.incident.clone().unwrap_or_default()
     }
 
     #[test]
-    fn labels_stay_until_an_alert_ends_whoever_sends_it() {
-        let mut marks = IncidentAssignments::default();
-        assert_eq!(label(&mut marks, &alert("a"), 1000, "bank"), "bank");
-        assert_eq!(label(&mut marks, &alert("a"), 1000, "shop"), "bank");
-        let written = marks.unwritten(5000);
+    fn labels_are_stable_across_takeover_until_the_alert_resolves() {
+        let mut assignments = IncidentAssignments::default();
+        assert_eq!(assigned_incident(&mut assignments, &alert("a"), 1000, "bank"), "bank");
+        assert_eq!(assigned_incident(&mut assignments, &alert("a"), 1000, "shop"), "bank");
+        let written = assignments.samples_to_write(5000);
         assert_eq!((written.len(), written[0].1.t_ms), (1, 1000));
-        marks.written(5000);
-        assert!(marks.unwritten(6000).is_empty());
+        assignments.mark_written(5000);
+        assert!(assignments.samples_to_write(6000).is_empty());
         // The assignment is rewritten before retention can delete it.
-        assert_eq!(marks.unwritten(5000 + WRITE_EVERY_MS)[0].1.t_ms, 5000 + WRITE_EVERY_MS);
+        assert_eq!(
+            assignments.samples_to_write(5000 + REWRITE_INTERVAL_MS)[0].1.t_ms,
+            5000 + REWRITE_INTERVAL_MS
+        );
 
         // Another ruler takes over. It computes a slightly later start time, as it would if the rule had
         // changed.
-        let series = |(labels, sample): (Labels, Sample)| (labels, [sample].into_iter().collect::<Points>());
-        let mut next = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
-        next.read(&QueryValue::Matrix(written.into_iter().map(series).collect()), 4000);
-        assert_eq!(label(&mut next, &alert("a"), 2000, "shop"), "bank");
+        let series =
+            |(labels, sample): (Labels, Sample)| (labels, [sample].into_iter().collect::<SeriesPoints>());
+        let mut successor = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
+        successor.load(&QueryValue::Matrix(written.into_iter().map(series).collect()), 4000);
+        assert_eq!(assigned_incident(&mut successor, &alert("a"), 2000, "shop"), "bank");
         let mut labels = BTreeMap::new();
-        next.of(&alert("a"), 2000, 5000, || None).put(&mut labels);
+        successor.get_or_assign(&alert("a"), 2000, 5000, || None).add_labels_to(&mut labels);
         assert_eq!(labels["incident_role"], "symptom");
         // If the alert resolves and fires again, it gets a new assignment.
-        assert_eq!(label(&mut next, &alert("a"), 4000, "shop"), "shop");
+        assert_eq!(assigned_incident(&mut successor, &alert("a"), 4000, "shop"), "shop");
     }
 
     #[test]
-    fn what_was_sent_without_labels_goes_on_without_them() {
-        let mut marks = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
-        assert_eq!(label(&mut marks, &alert("a"), 2000, "bank"), "");
+    fn alert_sent_without_incident_labels_never_gains_them() {
+        let mut assignments = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
+        assert_eq!(assigned_incident(&mut assignments, &alert("a"), 2000, "bank"), "");
         // An alert that started in the previous ruler's last evaluation may not have been sent yet.
-        assert_eq!(label(&mut marks, &alert("b"), 3000, "bank"), "bank");
-        let own = Labels::from_pairs([("alertname", "c"), ("incident", "ours")]);
-        assert_eq!(label(&mut marks, &own, 4000, "bank"), "");
-        marks.tidy(5000 + KEPT_MS, 0);
-        assert!(marks.know(&alert("b"), 3000));
-        marks.tidy(5001 + KEPT_MS, 0);
-        assert!(!marks.know(&alert("b"), 3000));
+        assert_eq!(assigned_incident(&mut assignments, &alert("b"), 3000, "bank"), "bank");
+        let self_labeled = Labels::from_pairs([("alertname", "c"), ("incident", "ours")]);
+        assert_eq!(assigned_incident(&mut assignments, &self_labeled, 4000, "bank"), "");
+        assignments.evict_expired(5000 + ASSIGNMENT_TTL_MS, 0);
+        assert!(assignments.is_assigned(&alert("b"), 3000));
+        assignments.evict_expired(5001 + ASSIGNMENT_TTL_MS, 0);
+        assert!(!assignments.is_assigned(&alert("b"), 3000));
     }
 }

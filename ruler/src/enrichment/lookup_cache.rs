@@ -11,66 +11,76 @@ use tokio::time::{Instant, timeout_at};
 
 /// Caches the results of asynchronous lookups by key. When the cache is full, it evicts the oldest entry.
 pub(super) struct LookupCache<K, V> {
-    answers: Mutex<BTreeMap<K, CacheEntry<V>>>,
+    entries: Mutex<BTreeMap<K, CacheEntry<V>>>,
     /// How long an entry is reused, measured from the start of its lookup.
-    fresh: Duration,
-    most: usize,
+    ttl: Duration,
+    max_entries: usize,
 }
 
 struct CacheEntry<V> {
-    asked: Instant,
-    answer: watch::Receiver<Option<Arc<V>>>,
+    started: Instant,
+    result: watch::Receiver<Option<Arc<V>>>,
     /// The last successful result before this lookup, which serves as a fallback.
-    former: Option<Arc<V>>,
+    previous: Option<Arc<V>>,
 }
 
 impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
-    pub(super) fn new(fresh: Duration, most: usize) -> Self {
-        Self { answers: Mutex::default(), fresh, most }
+    pub(super) fn new(ttl: Duration, max_entries: usize) -> Self {
+        Self { entries: Mutex::default(), ttl, max_entries }
     }
 
     /// Returns the value for `key`, starting `lookup` if there is no fresh entry. If the lookup fails or
     /// misses `deadline`, returns the previous value, if any. A slow lookup continues in the background, so
     /// that later callers can use its result.
-    pub(super) async fn get<F>(&self, key: &K, until: Instant, look: impl FnOnce() -> F) -> Option<Arc<V>>
+    pub(super) async fn get<F>(
+        &self,
+        key: &K,
+        deadline: Instant,
+        lookup: impl FnOnce() -> F,
+    ) -> Option<Arc<V>>
     where
         F: Future<Output = Option<V>> + Send + 'static,
     {
-        let (mut answer, former) = self.ask(key, look);
-        let found = timeout_at(until, answer.wait_for(Option::is_some)).await;
-        let found = found.ok().and_then(Result::ok).and_then(|found| found.clone());
-        found.or(former)
+        let (mut result, previous) = self.join_or_start_lookup(key, lookup);
+        let value = timeout_at(deadline, result.wait_for(Option::is_some)).await;
+        let value = value.ok().and_then(Result::ok).and_then(|value| value.clone());
+        value.or(previous)
     }
 
-    fn ask<F>(&self, key: &K, look: impl FnOnce() -> F) -> (watch::Receiver<Option<Arc<V>>>, Option<Arc<V>>)
+    fn join_or_start_lookup<F>(
+        &self,
+        key: &K,
+        lookup: impl FnOnce() -> F,
+    ) -> (watch::Receiver<Option<Arc<V>>>, Option<Arc<V>>)
     where
         F: Future<Output = Option<V>> + Send + 'static,
     {
         let now = Instant::now();
-        let mut answers = self.answers.lock();
-        let known = answers.get(key);
-        if let Some(CacheEntry { asked, answer, former }) = known
-            && now.saturating_duration_since(*asked) < self.fresh
+        let mut entries = self.entries.lock();
+        let cached = entries.get(key);
+        if let Some(CacheEntry { started, result, previous }) = cached
+            && now.saturating_duration_since(*started) < self.ttl
         {
-            return (answer.clone(), former.clone());
+            return (result.clone(), previous.clone());
         }
-        let former = known.and_then(|known| known.answer.borrow().clone().or_else(|| known.former.clone()));
-        if answers.len() >= self.most {
-            let oldest = answers.iter().min_by_key(|(_, answer)| answer.asked).map(|(key, _)| key.clone());
+        let previous =
+            cached.and_then(|cached| cached.result.borrow().clone().or_else(|| cached.previous.clone()));
+        if entries.len() >= self.max_entries {
+            let oldest = entries.iter().min_by_key(|(_, entry)| entry.started).map(|(key, _)| key.clone());
             if let Some(oldest) = oldest {
-                answers.remove(&oldest);
+                entries.remove(&oldest);
             }
         }
-        let (tell, answer) = watch::channel(None);
-        let kept = CacheEntry { asked: now, answer: answer.clone(), former: former.clone() };
-        answers.insert(key.clone(), kept);
-        let looking = look();
+        let (result_tx, result) = watch::channel(None);
+        let entry = CacheEntry { started: now, result: result.clone(), previous: previous.clone() };
+        entries.insert(key.clone(), entry);
+        let future = lookup();
         tokio::spawn(async move {
-            if let Some(found) = looking.await {
-                tell.send_replace(Some(Arc::new(found)));
+            if let Some(value) = future.await {
+                result_tx.send_replace(Some(Arc::new(value)));
             }
         });
-        (answer, former)
+        (result, previous)
     }
 }
 
@@ -85,36 +95,37 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn later() -> Instant {
+    fn far_deadline() -> Instant {
         Instant::now() + MINUTE
     }
 
     #[tokio::test]
-    async fn those_who_ask_together_get_one_answer() {
-        let (kept, looked) = (LookupCache::new(MINUTE, 2), AtomicU32::new(0));
-        let look = || ready(Some(looked.fetch_add(1, Ordering::Relaxed)));
-        let (one, other) = tokio::join!(kept.get(&"a", later(), look), kept.get(&"a", later(), look));
-        assert_eq!((one.as_deref(), other.as_deref()), (Some(&0), Some(&0)));
+    async fn concurrent_callers_share_one_lookup() {
+        let (cache, lookup_count) = (LookupCache::new(MINUTE, 2), AtomicU32::new(0));
+        let lookup = || ready(Some(lookup_count.fetch_add(1, Ordering::Relaxed)));
+        let (first, second) =
+            tokio::join!(cache.get(&"a", far_deadline(), lookup), cache.get(&"a", far_deadline(), lookup));
+        assert_eq!((first.as_deref(), second.as_deref()), (Some(&0), Some(&0)));
         // The cache holds two entries, so the third key evicts the oldest.
-        assert_eq!(kept.get(&"b", later(), look).await.as_deref(), Some(&1));
-        assert_eq!(kept.get(&"c", later(), look).await.as_deref(), Some(&2));
-        assert_eq!(kept.answers.lock().keys().copied().collect::<Vec<_>>(), ["b", "c"]);
+        assert_eq!(cache.get(&"b", far_deadline(), lookup).await.as_deref(), Some(&1));
+        assert_eq!(cache.get(&"c", far_deadline(), lookup).await.as_deref(), Some(&2));
+        assert_eq!(cache.entries.lock().keys().copied().collect::<Vec<_>>(), ["b", "c"]);
     }
 
     #[tokio::test]
-    async fn a_late_answer_is_for_those_who_ask_later() {
-        let kept = LookupCache::new(MINUTE, 2);
-        let (tell, told) = oneshot::channel();
-        assert_eq!(kept.get(&(), Instant::now(), || async { told.await.ok() }).await, None);
-        tell.send(1).unwrap();
-        assert_eq!(kept.get(&(), later(), || ready(None)).await.as_deref(), Some(&1));
+    async fn late_result_is_cached_for_later_callers() {
+        let cache = LookupCache::new(MINUTE, 2);
+        let (result_tx, result_rx) = oneshot::channel();
+        assert_eq!(cache.get(&(), Instant::now(), || async { result_rx.await.ok() }).await, None);
+        result_tx.send(1).unwrap();
+        assert_eq!(cache.get(&(), far_deadline(), || ready(None)).await.as_deref(), Some(&1));
     }
 
     #[tokio::test]
-    async fn after_a_failure_the_former_answer_goes_on() {
-        let kept = LookupCache::new(Duration::ZERO, 2);
-        for (answer, expected) in [(None, None), (Some(1), Some(1)), (None, Some(1)), (Some(2), Some(2))] {
-            assert_eq!(kept.get(&(), later(), || ready(answer)).await.as_deref(), expected.as_ref());
+    async fn failed_lookup_returns_previous_value() {
+        let cache = LookupCache::new(Duration::ZERO, 2);
+        for (result, expected) in [(None, None), (Some(1), Some(1)), (None, Some(1)), (Some(2), Some(2))] {
+            assert_eq!(cache.get(&(), far_deadline(), || ready(result)).await.as_deref(), expected.as_ref());
         }
     }
 }

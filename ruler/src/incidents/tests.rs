@@ -3,66 +3,69 @@
 use super::*;
 
 /// Builds a graph from edges of the form `client server calls failed [environment]`.
-fn graph(edges: &[&str]) -> Graph {
+fn graph(edges: &[&str]) -> ServiceGraph {
     let edge = |text: &&str| {
-        let words: Vec<&str> = text.split(' ').collect();
-        Edge {
-            client: words[0].to_owned(),
-            server: words[1].to_owned(),
-            calls: words[2].parse().unwrap(),
-            failed: words[3].parse().unwrap(),
-            environment: words.get(4).map(|name| (*name).to_owned()),
+        let fields: Vec<&str> = text.split(' ').collect();
+        CallEdge {
+            client: fields[0].to_owned(),
+            server: fields[1].to_owned(),
+            calls: fields[2].parse().unwrap(),
+            failed: fields[3].parse().unwrap(),
+            environment: fields.get(4).map(|name| (*name).to_owned()),
         }
     };
-    Graph::new(edges.iter().map(edge))
+    ServiceGraph::new(edges.iter().map(edge))
 }
 
 fn alert(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied().chain([("alertname", "Errors")]))
 }
 
-fn incident(graph: &Graph, alert: &Labels) -> Incident {
-    graph.incident(alert, Place::of(alert).as_ref())
+fn incident(graph: &ServiceGraph, alert: &Labels) -> Incident {
+    graph.find_incident(alert, ServiceId::from_labels(alert).as_ref())
 }
 
 /// Returns the incident ID and role of an alert on each service.
-fn of(graph: &Graph, services: &[&str]) -> Vec<String> {
-    let told = |service: &&str| {
+fn incidents_for(graph: &ServiceGraph, services: &[&str]) -> Vec<String> {
+    let describe = |service: &&str| {
         let incident = incident(graph, &alert(&[("service_name", service)]));
         assert_eq!(incident.role.is_some(), incident.cause.is_some());
-        format!("{} {}", incident.id, incident.role.map_or("-", Role::as_str))
+        format!("{} {}", incident.id, incident.role.map_or("-", IncidentRole::as_str))
     };
-    services.iter().map(told).collect()
+    services.iter().map(describe).collect()
 }
 
 #[test]
-fn a_chain_has_its_cause_at_the_end() {
+fn cause_is_the_last_service_in_a_failing_chain() {
     let graph = graph(&["user web 100 50", "web shop 90 48", "shop bank 80 48", "bank store 500 0"]);
-    assert_eq!(of(&graph, &["web", "shop", "bank"]), ["bank symptom", "bank symptom", "bank cause"]);
+    assert_eq!(
+        incidents_for(&graph, &["web", "shop", "bank"]),
+        ["bank symptom", "bank symptom", "bank cause"]
+    );
     // `store` is healthy, although its caller is failing.
-    assert_eq!(of(&graph, &["store"]), ["store -"]);
+    assert_eq!(incidents_for(&graph, &["store"]), ["store -"]);
     let cause = incident(&graph, &alert(&[("job", "our/web")])).cause.unwrap();
-    assert_eq!(cause.place, Place { service: "bank".to_owned(), environment: None });
+    assert_eq!(cause.service_id, ServiceId { service: "bank".to_owned(), environment: None });
     assert_eq!(
         cause.evidence,
-        "48 of 80 calls to bank failed in the last 5 minutes, and those that led there: web → shop → bank"
+        "48 of 80 calls to bank failed in the last 5 minutes; failing call path: web → shop → bank"
     );
 }
 
 #[test]
-fn ways_of_a_diamond_meet_again() {
+fn both_branches_of_a_diamond_share_one_cause() {
     let graph = graph(&["web a 100 40", "web b 100 60", "a store 100 40", "b store 100 60"]);
-    assert_eq!(of(&graph, &["web", "a", "b"]), ["store symptom"; 3]);
+    assert_eq!(incidents_for(&graph, &["web", "a", "b"]), ["store symptom"; 3]);
 }
 
 #[test]
-fn a_circle_is_one_incident_without_a_cause() {
+fn cycle_is_one_incident_without_a_cause() {
     let graph = graph(&["user web 50 50", "web b 50 50", "b c 50 50", "c a 50 50", "a b 50 50"]);
-    assert_eq!(of(&graph, &["web", "a", "b", "c"]), ["a -"; 4]);
+    assert_eq!(incidents_for(&graph, &["web", "a", "b", "c"]), ["a -"; 4]);
 }
 
 #[test]
-fn a_healthy_service_that_all_call_joins_nothing() {
+fn healthy_shared_dependency_does_not_merge_incidents() {
     // A low error ratio is background noise.
     let graph = graph(&[
         "user web 100 30",
@@ -71,30 +74,30 @@ fn a_healthy_service_that_all_call_joins_nothing() {
         "shop login 5000 20",
         "login store 5000 0",
     ]);
-    assert_eq!(of(&graph, &["web", "shop", "login"]), ["web cause", "shop cause", "login -"]);
+    assert_eq!(incidents_for(&graph, &["web", "shop", "login"]), ["web cause", "shop cause", "login -"]);
 }
 
 #[test]
-fn of_several_causes_each_has_its_own_incident() {
+fn each_cause_gets_its_own_incident() {
     let graph = graph(&["user web 100 90", "web bank 100 60", "web mail 100 30", "shop mail 50 50"]);
     assert_eq!(
-        of(&graph, &["web", "bank", "shop", "mail"]),
+        incidents_for(&graph, &["web", "bank", "shop", "mail"]),
         ["bank symptom", "bank cause", "mail symptom", "mail cause"]
     );
 }
 
 #[test]
-fn what_a_service_copes_with_is_not_its_cause() {
+fn tolerated_dependency_errors_are_not_a_cause() {
     // 2% of the calls to the cache fail. The cache is not the cause if the shop's callers see no errors, or
     // far more errors than that.
     let cache = "shop cache 1000 20";
-    assert_eq!(of(&graph(&["web shop 1000 0", cache]), &["shop"]), ["shop -"]);
-    assert_eq!(of(&graph(&["web shop 1000 700", cache]), &["shop"]), ["shop cause"]);
-    assert_eq!(of(&graph(&["web shop 1000 30", cache]), &["shop"]), ["cache symptom"]);
+    assert_eq!(incidents_for(&graph(&["web shop 1000 0", cache]), &["shop"]), ["shop -"]);
+    assert_eq!(incidents_for(&graph(&["web shop 1000 700", cache]), &["shop"]), ["shop cause"]);
+    assert_eq!(incidents_for(&graph(&["web shop 1000 30", cache]), &["shop"]), ["cache symptom"]);
 }
 
 #[test]
-fn alerts_without_calls_stay_themselves() {
+fn alerts_outside_the_graph_are_grouped_by_name() {
     let graph = graph(&["web shop 100 50"]);
     let id = |pairs: &[(&str, &str)]| {
         let incident = incident(&graph, &alert(pairs));
@@ -119,12 +122,12 @@ fn environments_are_kept_apart() {
         "shop bank 100 0 live",
         "till shop 10 5 live",
     ]);
-    let told = |environment: &str| {
+    let incident_in = |environment: &str| {
         let incident = incident(&graph, &alert(&[("service", "web"), ("env", environment)]));
         (incident.id, incident.role)
     };
-    assert_eq!(told("staging"), ("staging/bank".to_owned(), Some(Role::Symptom)));
-    assert_eq!(told("live"), ("live/web".to_owned(), None));
+    assert_eq!(incident_in("staging"), ("staging/bank".to_owned(), Some(IncidentRole::Symptom)));
+    assert_eq!(incident_in("live"), ("live/web".to_owned(), None));
     // A service that exists in only one environment needs no environment label.
-    assert_eq!(of(&graph, &["till"]), ["live/shop symptom"]);
+    assert_eq!(incidents_for(&graph, &["till"]), ["live/shop symptom"]);
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Deserialize;
-use tricord_model::{Right, Tenant};
+use tricord_model::{Permission, Tenant};
 
-use crate::credentials::{Principal, Tokens};
-use crate::error::{WebConfigError, malformed, wrong};
-use crate::oidc::{Oidc, OidcConfig};
-use crate::permissions::{ALL, Permissions};
+use crate::credentials::{Principal, TokenTable};
+use crate::error::{WebConfigError, invalid_config, redact_yaml_error};
+use crate::oidc::{OidcConfig, OidcValidator};
+use crate::permissions::{ALL_TENANTS, Permissions};
 
 /// The contents of the access file.
 #[derive(Debug, Default, Deserialize)]
@@ -17,54 +17,60 @@ use crate::permissions::{ALL, Permissions};
 struct AccessConfig {
     /// Permissions by user name. The web configuration defines the users.
     users: BTreeMap<String, Permissions>,
-    tokens: BTreeMap<String, Token>,
+    tokens: BTreeMap<String, TokenConfig>,
     oidc: Option<OidcConfig>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Token {
+struct TokenConfig {
     /// SHA-256 hashes of the token's secrets. Several can be valid, so that clients can rotate one at a time.
     sha256: Vec<String>,
     tenants: BTreeSet<String>,
-    rights: BTreeSet<Right>,
+    rights: BTreeSet<Permission>,
 }
 
 /// A validated access file.
 #[derive(Debug, Default)]
-pub struct Access {
+pub struct AccessPolicy {
     users: BTreeMap<String, Arc<Principal>>,
-    tokens: Tokens,
-    oidc: Option<Oidc>,
+    tokens: TokenTable,
+    oidc: Option<OidcValidator>,
 }
 
-impl Access {
+impl AccessPolicy {
     /// Parses an access file.
     ///
     /// # Errors
     /// [`WebConfigError`] if the file is malformed or contains an invalid value.
-    pub fn read(text: &str) -> Result<Self, WebConfigError> {
-        let config: Option<AccessConfig> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
+    pub fn parse(text: &str) -> Result<Self, WebConfigError> {
+        let config: Option<AccessConfig> =
+            tricord_yaml::from_str(text).map_err(|error| redact_yaml_error(&error))?;
         let AccessConfig { users, tokens, oidc } = config.unwrap_or_default();
-        let user = |(name, allowed): (String, Permissions)| {
-            let known = Principal::new(&name, String::new(), allowed);
-            (name, Arc::new(known))
+        let user = |(name, permissions): (String, Permissions)| {
+            let principal = Principal::new(&name, String::new(), permissions);
+            (name, Arc::new(principal))
         };
         let mut access = Self { users: users.into_iter().map(user).collect(), ..Self::default() };
-        for (name, Token { sha256, tenants, rights }) in tokens {
-            let allowed = Permissions::new(tenants, rights);
+        for (name, TokenConfig { sha256, tenants, rights }) in tokens {
+            let permissions = Permissions::new(tenants, rights);
             for hash in &sha256 {
-                if !access.tokens.add(&name, hash, &allowed) {
-                    return wrong(format!(
-                        "tokens: {name}: each sha256 has 64 digits, and stands once: make one with `printf %s TOKEN | sha256sum`"
+                if !access.tokens.add(&name, hash, &permissions) {
+                    return invalid_config(format!(
+                        "tokens: {name}: each sha256 must be 64 hex digits and appear only once in the \
+                         file; generate one with `printf %s TOKEN | sha256sum`"
                     ));
                 }
             }
         }
-        access.oidc = oidc.map(Oidc::new).transpose()?;
-        let all = access.users.values().map(|known| &known.allowed).chain(access.tokens.allowed());
-        let all = all.chain(access.oidc.iter().flat_map(Oidc::allowed));
-        for tenant in all.flat_map(|allowed| &allowed.tenants).filter(|tenant| *tenant != ALL) {
+        access.oidc = oidc.map(OidcValidator::new).transpose()?;
+        let all_permissions =
+            access.users.values().map(|principal| &principal.permissions).chain(access.tokens.permissions());
+        let all_permissions = all_permissions.chain(access.oidc.iter().flat_map(OidcValidator::permissions));
+        for tenant in all_permissions
+            .flat_map(|permissions| &permissions.tenants)
+            .filter(|tenant| *tenant != ALL_TENANTS)
+        {
             Tenant::new(tenant).map_err(|error| WebConfigError(format!("tenants: {tenant:?}: {error}")))?;
         }
         Ok(access)
@@ -85,24 +91,24 @@ impl Access {
         self.users.get(name)
     }
 
-    pub(crate) fn oidc(&self) -> Option<&Oidc> {
+    pub(crate) fn oidc(&self) -> Option<&OidcValidator> {
         self.oidc.as_ref()
     }
 
     /// Carries over the last-use times and the cached OIDC keys from the previous access file.
-    pub(crate) fn after(&mut self, former: &Self) {
-        for (name, known) in &self.users {
-            former.users.get(name).into_iter().for_each(|former| known.after(former));
+    pub(crate) fn inherit_state(&mut self, previous: &Self) {
+        for (name, principal) in &self.users {
+            previous.users.get(name).into_iter().for_each(|previous| principal.inherit_state(previous));
         }
-        self.tokens.after(&former.tokens);
-        if let (Some(oidc), Some(former)) = (&mut self.oidc, &former.oidc) {
-            oidc.after(former);
+        self.tokens.inherit_state(&previous.tokens);
+        if let (Some(oidc), Some(previous)) = (&mut self.oidc, &previous.oidc) {
+            oidc.inherit_state(previous);
         }
     }
 
     /// Returns the principals of all users and tokens in the file.
-    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Principal>> {
-        self.users.values().chain(self.tokens.known())
+    pub(crate) fn principals(&self) -> impl Iterator<Item = &Arc<Principal>> {
+        self.users.values().chain(self.tokens.principals())
     }
 }
 
@@ -115,31 +121,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenants_are_those_that_somebody_has() {
-        let access = Access::read(
+    fn restricts_users_to_their_tenants() {
+        let access = AccessPolicy::parse(
             "users:\n  one: {tenants: [shop], rights: [read]}\n  two: {tenants: [shop, pay], rights: [read, write]}\n  \
              all: {tenants: ['*'], rights: [read, admin]}",
         )
         .unwrap();
         // Authorizes a user's request for `tenants` and returns the resulting tenant.
-        let admit = |user: &str, path: &str, tenants: &[&str]| {
+        let authorize = |user: &str, path: &str, tenants: &[&str]| {
             let mut request = Request::get(path);
             for tenant in tenants {
                 request = request.header("X-Scope-OrgID", *tenant);
             }
             let mut request = request.body(Body::empty()).unwrap();
-            access.user(user).unwrap().allowed.admit(&mut request)?;
+            access.user(user).unwrap().permissions.authorize(&mut request)?;
             let tenant =
                 request.headers().get(Tenant::HEADER).map(|tenant| tenant.to_str().unwrap().to_owned());
             Ok::<_, String>(tenant.unwrap_or_default())
         };
         let query = "/api/v1/query";
-        assert_eq!(admit("one", query, &[]), Ok("shop".to_owned()));
-        assert_eq!(admit("one", query, &["shop"]), Ok("shop".to_owned()));
-        assert_eq!(admit("two", query, &["pay"]), Ok("pay".to_owned()));
-        assert_eq!(admit("all", query, &["other"]), Ok("other".to_owned()));
-        assert_eq!(admit("two", query, &["pay|shop"]), Ok("pay|shop".to_owned()));
-        assert_eq!(admit("all", "/metrics", &[]), Ok(String::new()));
+        assert_eq!(authorize("one", query, &[]), Ok("shop".to_owned()));
+        assert_eq!(authorize("one", query, &["shop"]), Ok("shop".to_owned()));
+        assert_eq!(authorize("two", query, &["pay"]), Ok("pay".to_owned()));
+        assert_eq!(authorize("all", query, &["other"]), Ok("other".to_owned()));
+        assert_eq!(authorize("two", query, &["pay|shop"]), Ok("pay|shop".to_owned()));
+        assert_eq!(authorize("all", "/metrics", &[]), Ok(String::new()));
         for (user, path, tenants) in [
             ("one", query, &["pay"][..]),
             ("one", query, &["shop", "pay"]),
@@ -154,25 +160,26 @@ mod tests {
             ("two", "/v1/traces", &["pay|shop"]),
             ("all", "/v1/traces", &["shop"]),
         ] {
-            assert!(admit(user, path, tenants).is_err(), "{user} {path} {tenants:?}");
+            assert!(authorize(user, path, tenants).is_err(), "{user} {path} {tenants:?}");
         }
     }
 
     #[test]
-    fn tokens_are_known_by_their_hashes() {
+    fn looks_up_tokens_by_hash() {
         let hash = hex::encode(Sha256::digest("abc"));
-        let access =
-            Access::read(&format!("tokens: {{ci: {{sha256: [{hash}], tenants: [shop], rights: [write]}}}}"));
+        let access = AccessPolicy::parse(&format!(
+            "tokens: {{ci: {{sha256: [{hash}], tenants: [shop], rights: [write]}}}}"
+        ));
         let access = access.unwrap();
         assert_eq!(["abc", "abd"].map(|token| access.token(token).is_some()), [true, false]);
-        for (text, why) in [
+        for (text, expected) in [
             ("tokens: {ci: {sha256: [abc], tenants: [shop], rights: [write]}}", "sha256sum"),
             ("users: {ann: {tenants: ['a b'], rights: [read]}}", "a b"),
             ("users: {ann: {tenants: [a], rights: [all]}}", "all"),
             ("users: {ann: {tenants: [a]}}", "rights"),
         ] {
-            let error = Access::read(text).unwrap_err().to_string();
-            assert!(error.contains(why), "{text} says {error}");
+            let error = AccessPolicy::parse(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "unexpected error for {text}: {error}");
         }
     }
 }

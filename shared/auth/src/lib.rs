@@ -18,11 +18,11 @@ mod rules;
 mod tls;
 mod users;
 
-pub use access::Access;
+pub use access::AccessPolicy;
 pub use authenticator::{Authenticator, RefreshTokensFn};
 pub use config::WebConfig;
-pub use credentials::LastUse;
+pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use oidc::{FetchKeysFn, KeySource};
 pub use rules::WebRules;
-pub use tls::{PeerStream, PeerTls, Roles, Tls, crypto};
+pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

@@ -14,12 +14,12 @@ use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
-use tricord_model::Right;
+use tricord_model::Permission;
 use tricord_runtime::{LogLimiter, redact_url};
 
-use crate::error::{WebConfigError, wrong};
+use crate::error::{WebConfigError, invalid_config};
 use crate::permissions::Permissions;
-use crate::refresh::{RefreshFuture, Refresher, spawn_background};
+use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
 use crate::rejection::AuthRejection;
 
 /// Differs from the module path so that existing `--log` filters keep matching.
@@ -57,35 +57,35 @@ pub(crate) struct OidcConfig {
     /// The JWKS URL, if it should not be discovered from the issuer.
     #[serde(default)]
     keys_url: Option<String>,
-    grants: Vec<Grant>,
+    grants: Vec<OidcGrant>,
 }
 
 /// The permissions for tokens that have a given claim value.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Grant {
+struct OidcGrant {
     /// The name of the claim. Dots select nested claims.
     claim: String,
     /// The value that the claim must equal or contain as an element.
     value: String,
     tenants: BTreeSet<String>,
-    rights: BTreeSet<Right>,
+    rights: BTreeSet<Permission>,
 }
 
 /// The token validator for one identity provider.
 #[derive(Debug)]
-pub(crate) struct Oidc {
+pub(crate) struct OidcValidator {
     config: Arc<OidcConfig>,
     /// The permissions of each grant, in the order of the grants.
-    allowed: Vec<Permissions>,
-    keys: Arc<Keys>,
+    permissions: Vec<Permissions>,
+    keys: Arc<JwksCache>,
     rejection_log: LogLimiter,
 }
 
 #[derive(Debug, Default)]
-struct Keys {
-    known: RwLock<Option<(Instant, Arc<JwkSet>)>>,
-    renewal: Refresher,
+struct JwksCache {
+    cached: RwLock<Option<(Instant, Arc<JwkSet>)>>,
+    refresher: RefreshCoalescer,
 }
 
 /// Fetches the key set (JWKS) of an identity provider as JSON.
@@ -106,64 +106,73 @@ impl KeySource {
     ///
     /// # Errors
     /// A message that explains why the address is rejected.
-    pub fn check(address: &str) -> Result<(), String> {
-        let shown = redact_url(address);
-        let uri: Uri = address.parse().map_err(|error| format!("{shown:?} is no address: {error}"))?;
-        let is_near = matches!(uri.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
+    pub fn check_url(address: &str) -> Result<(), String> {
+        let redacted = redact_url(address);
+        let uri: Uri =
+            address.parse().map_err(|error| format!("{redacted:?} is not a valid URL: {error}"))?;
+        let is_loopback = matches!(uri.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
         match uri.scheme_str() {
             Some("https") => Ok(()),
-            Some("http") if is_near => Ok(()),
-            _ => Err(format!("{shown:?} does not begin with https://")),
+            Some("http") if is_loopback => Ok(()),
+            _ => Err(format!("{redacted:?} must start with https://")),
         }
     }
 }
 
-impl Oidc {
+impl OidcValidator {
     pub(crate) fn new(config: OidcConfig) -> Result<Self, WebConfigError> {
         for address in std::iter::once(&config.issuer).chain(&config.keys_url) {
-            KeySource::check(address).map_err(|why| WebConfigError(format!("oidc: {why}")))?;
+            KeySource::check_url(address).map_err(|reason| WebConfigError(format!("oidc: {reason}")))?;
         }
         if config.audience.is_empty() || config.grants.is_empty() {
-            return wrong("oidc: it needs an audience and grants: without them nobody could come in");
+            return invalid_config(
+                "oidc: audience and grants must not be empty, otherwise no token can be accepted",
+            );
         }
-        let allowed = |grant: &Grant| Permissions::new(grant.tenants.clone(), grant.rights.clone());
-        let allowed = config.grants.iter().map(allowed).collect();
+        let to_permissions =
+            |grant: &OidcGrant| Permissions::new(grant.tenants.clone(), grant.rights.clone());
+        let permissions = config.grants.iter().map(to_permissions).collect();
         let rejection_log = LogLimiter::new(REJECTION_LOG_INTERVAL);
-        Ok(Self { config: Arc::new(config), allowed, keys: Arc::default(), rejection_log })
+        Ok(Self { config: Arc::new(config), permissions, keys: Arc::default(), rejection_log })
     }
 
-    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Permissions> {
-        self.allowed.iter()
+    pub(crate) fn permissions(&self) -> impl Iterator<Item = &Permissions> {
+        self.permissions.iter()
     }
 
     /// Carries over the cached keys if the issuer and the key URL are unchanged.
-    pub(crate) fn after(&mut self, former: &Self) {
-        let of = |oidc: &Self| (oidc.config.issuer.clone(), oidc.config.keys_url.clone());
-        if of(self) == of(former) {
-            self.keys = Arc::clone(&former.keys);
+    pub(crate) fn inherit_state(&mut self, previous: &Self) {
+        let key_source = |oidc: &Self| (oidc.config.issuer.clone(), oidc.config.keys_url.clone());
+        if key_source(self) == key_source(previous) {
+            self.keys = Arc::clone(&previous.keys);
         }
     }
 
     /// Validates `token` and checks that one of its grants permits the request.
-    pub(crate) async fn admit(
+    pub(crate) async fn authorize(
         &self,
         token: &str,
         fetch: Option<&FetchKeysFn>,
         request: &mut Request,
     ) -> Result<(), AuthRejection> {
-        let claims = self.claims(token, fetch).await?;
-        let grants = self.config.grants.iter().zip(&self.allowed).filter(|(grant, _)| grant.fits(&claims));
-        let mut refused = None;
+        let claims = self.validate_token(token, fetch).await?;
+        let grants = self
+            .config
+            .grants
+            .iter()
+            .zip(&self.permissions)
+            .filter(|(grant, _)| grant.matches_claims(&claims));
+        let mut denial = None;
         // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
-        for (_, allowed) in grants {
-            match allowed.admit(request) {
+        for (_, permissions) in grants {
+            match permissions.authorize(request) {
                 Ok(()) => return Ok(()),
-                Err(why) => refused = refused.or(Some(why)),
+                Err(reason) => denial = denial.or(Some(reason)),
             }
         }
-        self.log_rejection(refused.as_deref().unwrap_or("no grant matches the claims"));
+        self.log_rejection(denial.as_deref().unwrap_or("no grant matches the claims"));
         Err(AuthRejection::Forbidden(
-            refused.unwrap_or_else(|| "no grant of this server is for your token".to_owned()),
+            denial.unwrap_or_else(|| "no OIDC grant matches the token's claims".to_owned()),
         ))
     }
 
@@ -175,17 +184,17 @@ impl Oidc {
     }
 
     /// Validates a token and returns its claims.
-    async fn claims(&self, token: &str, fetch: Option<&FetchKeysFn>) -> Result<Value, AuthRejection> {
+    async fn validate_token(&self, token: &str, fetch: Option<&FetchKeysFn>) -> Result<Value, AuthRejection> {
         let reject = |reason: &str| {
             self.log_rejection(reason);
-            AuthRejection::Unknown
+            AuthRejection::Unauthenticated
         };
         let header = decode_header(token).map_err(|_| reject("malformed header"))?;
         if !ALGORITHMS.contains(&header.alg) {
             return Err(reject("unsupported signature algorithm (alg)"));
         }
-        let keys = self.keys_with(header.kid.as_deref(), fetch).await?;
-        let key = find(&keys, header.kid.as_deref()).ok_or_else(|| reject("unknown key ID (kid)"))?;
+        let keys = self.keys_for_id(header.kid.as_deref(), fetch).await?;
+        let key = find_key(&keys, header.kid.as_deref()).ok_or_else(|| reject("unknown key ID (kid)"))?;
         let key = DecodingKey::from_jwk(key).map_err(|_| reject("the issuer's key is invalid"))?;
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.config.issuer]);
@@ -198,32 +207,32 @@ impl Oidc {
     }
 
     /// Returns the issuer's keys. Refreshes them first if the key `id` is missing, because it may be new.
-    async fn keys_with(
+    async fn keys_for_id(
         &self,
         id: Option<&str>,
         fetch: Option<&FetchKeysFn>,
     ) -> Result<Arc<JwkSet>, AuthRejection> {
         let now = Instant::now();
-        let known = || self.keys.known.read().clone();
-        if let Some((at, keys)) = known().filter(|(_, keys)| find(keys, id).is_some()) {
-            if let Some(fetch) = fetch.filter(|_| at.elapsed() > JWKS_TTL) {
-                let (own, fetch) = (self.clone_parts(), Arc::clone(fetch));
+        let cached = || self.keys.cached.read().clone();
+        if let Some((fetched_at, keys)) = cached().filter(|(_, keys)| find_key(keys, id).is_some()) {
+            if let Some(fetch) = fetch.filter(|_| fetched_at.elapsed() > JWKS_TTL) {
+                let (shared, fetch) = (self.clone_parts(), Arc::clone(fetch));
                 // The cached keys stay in use during the refresh, and also if the issuer is unreachable.
                 spawn_background(async move {
-                    renew(&own, now, || false, &fetch).await;
+                    refresh_keys(&shared, now, || false, &fetch).await;
                 });
             }
             return Ok(keys);
         }
         let fetch = fetch.ok_or(AuthRejection::Unverifiable)?;
-        let is_there = || known().is_some_and(|(_, keys)| find(&keys, id).is_some());
-        if !renew(&self.clone_parts(), now, is_there, fetch).await {
+        let has_key = || cached().is_some_and(|(_, keys)| find_key(&keys, id).is_some());
+        if !refresh_keys(&self.clone_parts(), now, has_key, fetch).await {
             return Err(AuthRejection::Unverifiable);
         }
-        known().map(|(_, keys)| keys).ok_or(AuthRejection::Unverifiable)
+        cached().map(|(_, keys)| keys).ok_or(AuthRejection::Unverifiable)
     }
 
-    fn clone_parts(&self) -> (Arc<OidcConfig>, Arc<Keys>) {
+    fn clone_parts(&self) -> (Arc<OidcConfig>, Arc<JwksCache>) {
         (Arc::clone(&self.config), Arc::clone(&self.keys))
     }
 }
@@ -243,43 +252,44 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
 }
 
 /// Fetches the keys, unless they were fetched after `since` or `has_key` finds the required key.
-async fn renew(
-    (config, keys): &(Arc<OidcConfig>, Arc<Keys>),
+async fn refresh_keys(
+    (config, keys): &(Arc<OidcConfig>, Arc<JwksCache>),
     since: Instant,
-    is_there: impl Fn() -> bool,
+    has_key: impl Fn() -> bool,
     fetch: &FetchKeysFn,
 ) -> bool {
     let source = KeySource { issuer: config.issuer.clone(), keys_url: config.keys_url.clone() };
-    let ask = async || {
-        let began = Instant::now();
-        match fetch(source).await.and_then(|text| read(&text)) {
+    let refresh = async || {
+        let started_at = Instant::now();
+        match fetch(source).await.and_then(|text| parse_jwks(&text)) {
             Ok(set) => {
-                *keys.known.write() = Some((began, Arc::new(set)));
+                *keys.cached.write() = Some((started_at, Arc::new(set)));
                 true
             }
             Err(error) => {
                 let issuer = redact_url(&config.issuer);
-                tracing::warn!(target: LOG_TARGET, issuer, error, "the identity provider gives no keys");
+                tracing::warn!(target: LOG_TARGET, issuer, error, "cannot fetch keys from the OIDC provider");
                 false
             }
         }
     };
-    keys.renewal.since(since, is_there, ask).await
+    keys.refresher.ensure_fresh(since, has_key, refresh).await
 }
 
 /// Parses a JWKS response. Skips keys of unknown types, which providers may publish for other purposes.
-fn read(text: &str) -> Result<JwkSet, String> {
+fn parse_jwks(text: &str) -> Result<JwkSet, String> {
     #[derive(Deserialize)]
-    struct Set {
+    struct RawKeySet {
         keys: Vec<Value>,
     }
 
-    let set: Set = serde_json::from_str(text).map_err(|error| format!("its keys cannot be read: {error}"))?;
+    let set: RawKeySet =
+        serde_json::from_str(text).map_err(|error| format!("cannot parse the key set (JWKS): {error}"))?;
     Ok(JwkSet { keys: set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
 }
 
 /// Returns the key with the given ID. A token without a key ID matches only if the set has exactly one key.
-fn find<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk::Jwk> {
+fn find_key<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk::Jwk> {
     match (id, keys.keys.as_slice()) {
         (Some(id), _) => keys.find(id),
         (None, [only]) => Some(only),
@@ -287,24 +297,26 @@ fn find<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk:
     }
 }
 
-impl Grant {
-    fn fits(&self, claims: &Value) -> bool {
+impl OidcGrant {
+    fn matches_claims(&self, claims: &Value) -> bool {
         // The name itself may contain dots, for example if it is a URL.
         let direct = claims.get(&self.claim);
-        let within = || self.claim.split('.').try_fold(claims, |inner, name| inner.get(name));
-        match direct.or_else(within) {
+        let nested = || self.claim.split('.').try_fold(claims, |inner, name| inner.get(name));
+        match direct.or_else(nested) {
             Some(Value::String(text)) => {
                 let is_list = SPACE_SEPARATED_CLAIMS.contains(&self.claim.as_str());
                 *text == self.value || is_list && text.split(' ').any(|word| word == self.value)
             }
-            Some(Value::Array(all)) => all.iter().any(|one| one.as_str() == Some(&self.value)),
+            Some(Value::Array(elements)) => {
+                elements.iter().any(|element| element.as_str() == Some(&self.value))
+            }
             _ => false,
         }
     }
 }
 
 /// Returns whether a token has the format of a JWT.
-pub(crate) fn is_signed(token: &str) -> bool {
+pub(crate) fn is_jwt(token: &str) -> bool {
     token.starts_with("ey") && token.bytes().filter(|byte| *byte == b'.').count() == 2
 }
 
@@ -321,12 +333,12 @@ mod tests {
 
     use super::*;
 
-    struct Issuer {
+    struct FakeIssuer {
         key: rcgen::KeyPair,
         id: &'static str,
     }
 
-    impl Issuer {
+    impl FakeIssuer {
         fn new(id: &'static str) -> Self {
             Self { key: rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), id }
         }
@@ -349,42 +361,42 @@ mod tests {
         }
     }
 
-    fn oidc() -> Oidc {
+    fn oidc() -> OidcValidator {
         let config = "issuer: https://id.example\naudience: tricord\ngrants:\n  \
             - {claim: groups, value: shop, tenants: [shop], rights: [read, write]}\n  \
             - {claim: realm_access.roles, value: sre, tenants: ['*'], rights: [read]}";
-        Oidc::new(serde_yaml_ng::from_str(config).unwrap()).unwrap()
+        OidcValidator::new(serde_yaml_ng::from_str(config).unwrap()).unwrap()
     }
 
-    async fn admit(
-        oidc: &Oidc,
+    async fn authorize(
+        oidc: &OidcValidator,
         token: &str,
         fetch: &FetchKeysFn,
         path: &str,
         tenant: &str,
     ) -> Result<(), AuthRejection> {
         let request = Request::post(path).header("X-Scope-OrgID", tenant).body(Body::empty()).unwrap();
-        oidc.admit(token, Some(fetch), &mut { request }).await
+        oidc.authorize(token, Some(fetch), &mut { request }).await
     }
 
     #[test]
-    fn keys_come_from_where_nobody_can_change_them() {
+    fn key_urls_require_https_or_loopback() {
         for address in
             ["https://id.example/keys", "http://127.0.0.1:8080", "http://localhost/a", "http://[::1]:1/"]
         {
-            assert_eq!(KeySource::check(address), Ok(()));
+            assert_eq!(KeySource::check_url(address), Ok(()));
         }
         for address in
             ["http://id.example", "http://localhost.example", "http://127.0.0.1@id.example/", "id.example"]
         {
-            assert!(KeySource::check(address).is_err(), "{address}");
+            assert!(KeySource::check_url(address).is_err(), "{address}");
         }
     }
 
     #[test]
-    fn errors_do_not_show_the_password_of_a_url() {
+    fn errors_redact_url_passwords() {
         for address in ["http://ops:secret@id.example", "https://ops:secret@id example"] {
-            assert!(!KeySource::check(address).unwrap_err().contains("secret"), "{address}");
+            assert!(!KeySource::check_url(address).unwrap_err().contains("secret"), "{address}");
         }
     }
 
@@ -399,85 +411,90 @@ mod tests {
             ("scope", "metrics", "openid metrics:read", false),
         ] {
             let (tenants, rights) = (BTreeSet::new(), BTreeSet::new());
-            let grant = Grant { claim: claim.to_owned(), value: value.to_owned(), tenants, rights };
-            assert_eq!(grant.fits(&json!({ claim: text })), expected, "{claim}: {text}");
+            let grant = OidcGrant { claim: claim.to_owned(), value: value.to_owned(), tenants, rights };
+            assert_eq!(grant.matches_claims(&json!({ claim: text })), expected, "{claim}: {text}");
         }
     }
 
     #[test]
-    fn keys_of_other_kinds_are_left_out() {
-        let mut keys: Value = serde_json::from_str(&Issuer::new("one").keys()).unwrap();
+    fn skips_unknown_key_types() {
+        let mut keys: Value = serde_json::from_str(&FakeIssuer::new("one").keys()).unwrap();
         keys["keys"]
             .as_array_mut()
             .unwrap()
             .insert(0, json!({"kty": "AKP", "kid": "new", "alg": "ML-DSA-44", "pub": ""}));
-        assert!(find(&read(&keys.to_string()).unwrap(), Some("one")).is_some());
-        assert!(read("{}").is_err());
+        assert!(find_key(&parse_jwks(&keys.to_string()).unwrap(), Some("one")).is_some());
+        assert!(parse_jwks("{}").is_err());
     }
 
     #[tokio::test]
-    async fn grants_hold_each_for_its_own_tenants() {
-        let (issuer, oidc) = (Issuer::new("one"), oidc());
+    async fn grants_apply_only_to_their_tenants() {
+        let (issuer, oidc) = (FakeIssuer::new("one"), oidc());
         let keys = issuer.keys();
         let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let token = issuer.token(|_| {});
-        assert!(is_signed(&token));
-        let admit = async |path: &str, tenant: &str| admit(&oidc, &token, &fetch, path, tenant).await.is_ok();
-        assert!(admit("/v1/traces", "shop").await && admit("/api/v1/query", "other").await);
-        assert!(!admit("/v1/traces", "other").await, "who reads everything writes for the shop alone");
+        assert!(is_jwt(&token));
+        let authorize =
+            async |path: &str, tenant: &str| authorize(&oidc, &token, &fetch, path, tenant).await.is_ok();
+        assert!(authorize("/v1/traces", "shop").await && authorize("/api/v1/query", "other").await);
+        assert!(
+            !authorize("/v1/traces", "other").await,
+            "read access to all tenants must not extend write access"
+        );
     }
 
     #[tokio::test]
-    async fn a_token_must_be_right_in_everything() {
-        let (issuer, stranger, oidc) = (Issuer::new("one"), Issuer::new("one"), oidc());
+    async fn rejects_invalid_tokens() {
+        let (issuer, impostor, oidc) = (FakeIssuer::new("one"), FakeIssuer::new("one"), oidc());
         let keys = issuer.keys();
         let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let past = now_ms() / 1000 - 600;
-        for (why, token) in [
-            ("another key", stranger.token(|_| {})),
-            ("it has ended", issuer.token(|claims| claims["exp"] = past.into())),
-            ("it never ends", issuer.token(|claims| drop(claims.as_object_mut().unwrap().remove("exp")))),
-            ("it has not begun", issuer.token(|claims| claims["nbf"] = (past + 1200).into())),
+        for (reason, token) in [
+            ("signed with another key", impostor.token(|_| {})),
+            ("expired", issuer.token(|claims| claims["exp"] = past.into())),
+            ("no expiry", issuer.token(|claims| drop(claims.as_object_mut().unwrap().remove("exp")))),
+            ("not valid yet", issuer.token(|claims| claims["nbf"] = (past + 1200).into())),
             ("another issuer", issuer.token(|claims| claims["iss"] = "https://other.example".into())),
-            ("for somebody else", issuer.token(|claims| claims["aud"] = "other".into())),
-            ("cut", issuer.token(|_| {})[..80].to_owned()),
+            ("another audience", issuer.token(|claims| claims["aud"] = "other".into())),
+            ("truncated", issuer.token(|_| {})[..80].to_owned()),
         ] {
-            let refused = admit(&oidc, &token, &fetch, "/api/v1/query", "shop").await;
-            assert!(matches!(refused, Err(AuthRejection::Unknown)), "{why}: {refused:?}");
+            let result = authorize(&oidc, &token, &fetch, "/api/v1/query", "shop").await;
+            assert!(matches!(result, Err(AuthRejection::Unauthenticated)), "{reason}: {result:?}");
         }
-        let nobody = issuer.token(|claims| claims["groups"] = json!([]));
-        let nobody = admit(&oidc, &nobody, &fetch, "/v1/traces", "shop").await;
-        assert!(matches!(nobody, Err(AuthRejection::Forbidden(_))), "{nobody:?}");
+        let without_grant = issuer.token(|claims| claims["groups"] = json!([]));
+        let result = authorize(&oidc, &without_grant, &fetch, "/v1/traces", "shop").await;
+        assert!(matches!(result, Err(AuthRejection::Forbidden(_))), "{result:?}");
     }
 
     #[tokio::test]
-    async fn nobody_is_refused_while_keys_are_not_known() {
-        let (old, new, mut oidc) = (Issuer::new("old"), Issuer::new("new"), oidc());
-        oidc.keys = Arc::new(Keys { renewal: Refresher::without_backoff(), ..Keys::default() });
-        let (is_away, is_new, asked) = (
+    async fn handles_issuer_outage_and_key_rotation() {
+        let (old, new, mut oidc) = (FakeIssuer::new("old"), FakeIssuer::new("new"), oidc());
+        oidc.keys =
+            Arc::new(JwksCache { refresher: RefreshCoalescer::without_backoff(), ..JwksCache::default() });
+        let (is_down, is_rotated, fetches) = (
             Arc::new(AtomicBool::new(true)),
             Arc::new(AtomicBool::new(false)),
             Arc::new(AtomicUsize::new(0)),
         );
         let keys = [old.keys(), new.keys()];
-        let (away, changed, count) = (is_away.clone(), is_new.clone(), asked.clone());
+        let (down, rotated, count) = (is_down.clone(), is_rotated.clone(), fetches.clone());
         let fetch: FetchKeysFn = Arc::new(move |source: KeySource| {
             assert_eq!(source.issuer, "https://id.example");
             count.fetch_add(1, Ordering::SeqCst);
-            let answer = match away.load(Ordering::SeqCst) {
-                true => Err("away".to_owned()),
-                false => Ok(keys[usize::from(changed.load(Ordering::SeqCst))].clone()),
+            let response = match down.load(Ordering::SeqCst) {
+                true => Err("unreachable".to_owned()),
+                false => Ok(keys[usize::from(rotated.load(Ordering::SeqCst))].clone()),
             };
-            Box::pin(std::future::ready(answer))
+            Box::pin(std::future::ready(response))
         });
-        let ask = async |token: &str| admit(&oidc, token, &fetch, "/api/v1/query", "shop").await;
+        let query = async |token: &str| authorize(&oidc, token, &fetch, "/api/v1/query", "shop").await;
         let (first, second) = (old.token(|_| {}), new.token(|_| {}));
-        assert!(matches!(ask(&first).await, Err(AuthRejection::Unverifiable)));
-        is_away.store(false, Ordering::SeqCst);
-        assert!(ask(&first).await.is_ok());
+        assert!(matches!(query(&first).await, Err(AuthRejection::Unverifiable)));
+        is_down.store(false, Ordering::SeqCst);
+        assert!(query(&first).await.is_ok());
         // The issuer rotates its key, and the next token has the new key ID.
-        is_new.store(true, Ordering::SeqCst);
-        assert!(ask(&second).await.is_ok());
-        assert!(asked.load(Ordering::SeqCst) <= 3);
+        is_rotated.store(true, Ordering::SeqCst);
+        assert!(query(&second).await.is_ok());
+        assert!(fetches.load(Ordering::SeqCst) <= 3);
     }
 }

@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use serde::Deserialize;
-use tricord_model::{Right, Tenant};
+use tricord_model::{Permission, Tenant};
 
 /// The wildcard that matches all tenants.
-pub(crate) const ALL: &str = "*";
+pub(crate) const ALL_TENANTS: &str = "*";
 
 /// The tenants that a principal may access, and the operations that it may perform on them.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Permissions {
     pub(crate) tenants: BTreeSet<String>,
-    rights: BTreeSet<Right>,
+    rights: BTreeSet<Permission>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequiredPermission {
-    Of(Right),
+    ForTenant(Permission),
     /// Any authenticated client may send the request.
     Any,
     /// The request affects all tenants, so it requires the admin permission for `*`.
@@ -28,96 +28,101 @@ enum RequiredPermission {
 }
 
 impl Permissions {
-    pub(crate) fn new(tenants: BTreeSet<String>, rights: BTreeSet<Right>) -> Self {
+    pub(crate) fn new(tenants: BTreeSet<String>, rights: BTreeSet<Permission>) -> Self {
         Self { tenants, rights }
     }
 
-    fn has(&self, tenant: &str) -> bool {
-        self.tenants.contains(ALL) || self.tenants.contains(tenant)
+    fn has_tenant(&self, tenant: &str) -> bool {
+        self.tenants.contains(ALL_TENANTS) || self.tenants.contains(tenant)
     }
 
     /// Checks that the principal has the required permission for the requested tenant. A principal with a
     /// single tenant may omit the tenant header, which is then added. Only reads may name several tenants.
-    pub(crate) fn admit(&self, request: &mut Request) -> Result<(), String> {
-        let needed = needed(request.method(), request.uri().path());
-        match needed {
-            RequiredPermission::Of(right) if !self.rights.contains(&right) => {
-                return Err(format!("this needs the right to {}", format!("{right:?}").to_lowercase()));
+    pub(crate) fn authorize(&self, request: &mut Request) -> Result<(), String> {
+        let required = required_permission(request.method(), request.uri().path());
+        match required {
+            RequiredPermission::ForTenant(right) if !self.rights.contains(&right) => {
+                return Err(format!(
+                    "this request requires the {} permission",
+                    format!("{right:?}").to_lowercase()
+                ));
             }
             RequiredPermission::Cluster
-                if !(self.rights.contains(&Right::Admin) && self.tenants.contains(ALL)) =>
+                if !(self.rights.contains(&Permission::Admin) && self.tenants.contains(ALL_TENANTS)) =>
             {
-                return Err("this tells of all tenants, and needs the right to admin for '*'".to_owned());
+                return Err(
+                    "this request covers all tenants and requires the admin permission for '*'".to_owned()
+                );
             }
             _ => {}
         }
-        match (named(request.headers())?, self.tenants.first()) {
-            (Some(tenant), _) if self.has(&tenant) => Ok(()),
-            (Some(all), _)
-                if needed == RequiredPermission::Of(Right::Read)
-                    && all.split('|').all(|one| self.has(one)) =>
+        match (tenant_header(request.headers())?, self.tenants.first()) {
+            (Some(tenant), _) if self.has_tenant(&tenant) => Ok(()),
+            (Some(tenants), _)
+                if required == RequiredPermission::ForTenant(Permission::Read)
+                    && tenants.split('|').all(|tenant| self.has_tenant(tenant)) =>
             {
                 Ok(())
             }
-            (Some(tenant), _) => Err(format!("tenant {tenant:?} is none of yours")),
-            (None, Some(only)) if self.tenants.len() == 1 && only != ALL => {
-                let only =
-                    HeaderValue::from_str(only).map_err(|_| "your tenant has no readable name".to_owned())?;
+            (Some(tenant), _) => Err(format!("access to tenant {tenant:?} is denied")),
+            (None, Some(only)) if self.tenants.len() == 1 && only != ALL_TENANTS => {
+                let only = HeaderValue::from_str(only)
+                    .map_err(|_| "the configured tenant name is not a valid header value".to_owned())?;
                 request.headers_mut().insert(Tenant::HEADER, only);
                 Ok(())
             }
-            (None, _) if self.has(Tenant::DEFAULT) => Ok(()),
-            (None, _) => Err("say by the header X-Scope-OrgID which of your tenants is meant".to_owned()),
+            (None, _) if self.has_tenant(Tenant::DEFAULT) => Ok(()),
+            (None, _) => Err("missing X-Scope-OrgID header; set it to one of your tenants".to_owned()),
         }
     }
 }
 
 /// Returns the value of the tenant header. Fails if the header is repeated or is not plain text.
-fn named(headers: &HeaderMap) -> Result<Option<String>, String> {
-    let mut all = headers.get_all(Tenant::HEADER).iter();
-    match (all.next(), all.next()) {
+fn tenant_header(headers: &HeaderMap) -> Result<Option<String>, String> {
+    let mut values = headers.get_all(Tenant::HEADER).iter();
+    match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(name), None) => name
             .to_str()
             .map(|name| Some(name.to_owned()))
-            .map_err(|_| "X-Scope-OrgID is not plain text".to_owned()),
-        _ => Err("X-Scope-OrgID is given twice".to_owned()),
+            .map_err(|_| "the X-Scope-OrgID header must be printable ASCII".to_owned()),
+        _ => Err("the X-Scope-OrgID header is set more than once".to_owned()),
     }
 }
 
 /// Returns the permission that a route requires. A route that is not listed is a read.
-fn needed(method: &Method, path: &str) -> RequiredPermission {
-    let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    if parts.first() == Some(&"prometheus") {
-        parts.remove(0);
+fn required_permission(method: &Method, path: &str) -> RequiredPermission {
+    let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    if segments.first() == Some(&"prometheus") {
+        segments.remove(0);
     }
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    match parts[..] {
+    match segments[..] {
         ["metrics"] | ["ui", ..] | ["api", "v1", "status", "cluster"] => RequiredPermission::Cluster,
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
-            RequiredPermission::Of(Right::Admin)
+            RequiredPermission::ForTenant(Permission::Admin)
         }
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
         ["ready"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
-        [.., "delete"] if !is_read => RequiredPermission::Of(Right::Admin),
+        [.., "delete"] if !is_read => RequiredPermission::ForTenant(Permission::Admin),
         // Changes to rule groups through the Mimir and Loki ruler APIs.
         ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
             if !is_read =>
         {
-            RequiredPermission::Of(Right::Admin)
+            RequiredPermission::ForTenant(Permission::Admin)
         }
         ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
-            RequiredPermission::Of(Right::Write)
+            RequiredPermission::ForTenant(Permission::Write)
         }
         ["api", "v1", "import" | "otlp", ..]
         | ["api", "v2", "spans"]
-        | ["otlp" | "elasticsearch" | "journald", ..] => RequiredPermission::Of(Right::Write),
+        | ["otlp" | "elasticsearch" | "journald", ..] => RequiredPermission::ForTenant(Permission::Write),
         ["loki", "api", "v1", "push"] | [.., "Export" | "WriteSpan" | "WriteSpanStream"] => {
-            RequiredPermission::Of(Right::Write)
+            RequiredPermission::ForTenant(Permission::Write)
         }
-        _ => RequiredPermission::Of(Right::Read),
+        _ => RequiredPermission::ForTenant(Permission::Read),
     }
 }
 
@@ -126,9 +131,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_needs_one_right() {
-        let read = RequiredPermission::Of(Right::Read);
-        let (write, admin) = (RequiredPermission::Of(Right::Write), RequiredPermission::Of(Right::Admin));
+    fn maps_routes_to_required_permissions() {
+        let read = RequiredPermission::ForTenant(Permission::Read);
+        let (write, admin) = (
+            RequiredPermission::ForTenant(Permission::Write),
+            RequiredPermission::ForTenant(Permission::Admin),
+        );
         for (method, path, expected) in [
             ("GET", "/api/v1/query", read),
             ("POST", "/prometheus/api/v1/query_range", read),
@@ -161,7 +169,7 @@ mod tests {
             ("GET", "/sampling", RequiredPermission::Any),
             ("GET", "/ready", RequiredPermission::Any),
         ] {
-            assert_eq!(needed(&method.parse().unwrap(), path), expected, "{method} {path}");
+            assert_eq!(required_permission(&method.parse().unwrap(), path), expected, "{method} {path}");
         }
     }
 }

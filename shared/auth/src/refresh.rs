@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// The minimum interval between refreshes, so that invalid tokens cannot flood the source with requests.
-const PAUSE: Duration = Duration::from_millis(200);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// How long refreshes are skipped after a failure.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -18,52 +18,56 @@ pub(crate) type RefreshFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Serializes the refreshes from one source.
 #[derive(Debug)]
-pub(crate) struct Refresher {
-    asked: Mutex<LastRefresh>,
-    pause: Duration,
-    failed_for: Duration,
+pub(crate) struct RefreshCoalescer {
+    last_refresh: Mutex<LastRefresh>,
+    min_interval: Duration,
+    failure_backoff: Duration,
 }
 
-impl Default for Refresher {
+impl Default for RefreshCoalescer {
     fn default() -> Self {
-        Self { asked: Mutex::default(), pause: PAUSE, failed_for: FAILURE_BACKOFF }
+        Self {
+            last_refresh: Mutex::default(),
+            min_interval: MIN_REFRESH_INTERVAL,
+            failure_backoff: FAILURE_BACKOFF,
+        }
     }
 }
 
 #[derive(Debug, Default)]
 struct LastRefresh {
     /// The start time of the last successful refresh.
-    answered: Option<Instant>,
-    failed: Option<Instant>,
+    succeeded_at: Option<Instant>,
+    failed_at: Option<Instant>,
 }
 
-impl Refresher {
+impl RefreshCoalescer {
     /// Runs `refresh`, unless a successful refresh started at or after `since` or `is_cached` returns `true`.
     /// One refresh serves all waiting callers. Returns `false` if the refresh fails or a recent failure
     /// prevents it.
-    pub(crate) async fn since(
+    pub(crate) async fn ensure_fresh(
         &self,
-        time: Instant,
-        is_there: impl Fn() -> bool,
-        ask: impl AsyncFnOnce() -> bool,
+        since: Instant,
+        is_cached: impl Fn() -> bool,
+        refresh: impl AsyncFnOnce() -> bool,
     ) -> bool {
-        let mut asked = self.asked.lock().await;
-        if asked.answered.is_some_and(|at| at >= time) || is_there() {
+        let mut last_refresh = self.last_refresh.lock().await;
+        if last_refresh.succeeded_at.is_some_and(|instant| instant >= since) || is_cached() {
             return true;
         }
-        if asked.failed.is_some_and(|at| at.elapsed() < self.failed_for) {
+        if last_refresh.failed_at.is_some_and(|instant| instant.elapsed() < self.failure_backoff) {
             return false;
         }
-        if let Some(last) = asked.answered {
-            sleep_until(last + self.pause).await;
+        if let Some(last) = last_refresh.succeeded_at {
+            sleep_until(last + self.min_interval).await;
         }
         let now = Instant::now();
-        let is_answered = ask().await;
-        match is_answered {
-            true => asked.answered = Some(now),
-            false => asked.failed = Some(Instant::now()),
+        let succeeded = refresh().await;
+        match succeeded {
+            true => last_refresh.succeeded_at = Some(now),
+            false => last_refresh.failed_at = Some(Instant::now()),
         }
-        is_answered
+        succeeded
     }
 }
 
@@ -73,10 +77,10 @@ pub(crate) fn spawn_background(work: impl Future<Output = ()> + Send + 'static) 
 }
 
 #[cfg(test)]
-impl Refresher {
+impl RefreshCoalescer {
     /// Creates a refresher that never delays a refresh.
     pub(crate) fn without_backoff() -> Self {
-        Self { pause: Duration::ZERO, failed_for: Duration::ZERO, ..Self::default() }
+        Self { min_interval: Duration::ZERO, failure_backoff: Duration::ZERO, ..Self::default() }
     }
 }
 
@@ -87,32 +91,36 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_question_serves_all_who_came_before_it() {
-        let (renewal, asked) = (Refresher::without_backoff(), AtomicUsize::new(0));
-        let ask = async || asked.fetch_add(1, Ordering::SeqCst) < 100;
+    async fn coalesces_concurrent_refreshes() {
+        let (refresher, refreshes) = (RefreshCoalescer::without_backoff(), AtomicUsize::new(0));
+        let refresh = async || refreshes.fetch_add(1, Ordering::SeqCst) < 100;
         let now = Instant::now();
-        let no = || false;
-        let all = futures::future::join_all((0..50).map(|_| renewal.since(now, no, ask))).await;
-        assert!(all.iter().all(|is_new| *is_new) && asked.load(Ordering::SeqCst) == 1);
+        let not_cached = || false;
+        let results =
+            futures::future::join_all((0..50).map(|_| refresher.ensure_fresh(now, not_cached, refresh)))
+                .await;
+        assert!(results.iter().all(|is_fresh| *is_fresh) && refreshes.load(Ordering::SeqCst) == 1);
         while Instant::now() == now {}
-        assert!(renewal.since(Instant::now(), || true, ask).await);
-        assert_eq!(asked.load(Ordering::SeqCst), 1, "it is there already");
-        assert!(renewal.since(Instant::now(), no, ask).await);
-        assert_eq!(asked.load(Ordering::SeqCst), 2);
+        assert!(refresher.ensure_fresh(Instant::now(), || true, refresh).await);
+        assert_eq!(refreshes.load(Ordering::SeqCst), 1, "a cached credential must not trigger a refresh");
+        assert!(refresher.ensure_fresh(Instant::now(), not_cached, refresh).await);
+        assert_eq!(refreshes.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test]
-    async fn who_does_not_answer_is_left_alone_for_a_moment() {
-        for (renewal, expected) in [(Refresher::default(), 1), (Refresher::without_backoff(), 2)] {
-            let asked = AtomicUsize::new(0);
-            let ask = async || {
-                asked.fetch_add(1, Ordering::SeqCst);
+    async fn backs_off_after_failure() {
+        for (refresher, expected) in
+            [(RefreshCoalescer::default(), 1), (RefreshCoalescer::without_backoff(), 2)]
+        {
+            let refreshes = AtomicUsize::new(0);
+            let refresh = async || {
+                refreshes.fetch_add(1, Ordering::SeqCst);
                 false
             };
             for _ in 0..2 {
-                assert!(!renewal.since(Instant::now(), || false, ask).await);
+                assert!(!refresher.ensure_fresh(Instant::now(), || false, refresh).await);
             }
-            assert_eq!(asked.load(Ordering::SeqCst), expected);
+            assert_eq!(refreshes.load(Ordering::SeqCst), expected);
         }
     }
 }

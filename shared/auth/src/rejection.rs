@@ -21,12 +21,12 @@ pub(crate) struct RejectionMetrics(Family<ReasonLabel, Counter>);
 
 impl RejectionMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let help = "Requests that were refused before anything was done for them";
+        let help = "Requests rejected by authentication, authorization or the listener's rate limit";
         Self(metrics.family("tricord_web_refused_total", help))
     }
 
-    pub(crate) fn count(&self, refusal: &AuthRejection) {
-        self.0.get_or_create(&ReasonLabel { reason: refusal.reason() }).inc();
+    pub(crate) fn count(&self, rejection: &AuthRejection) {
+        self.0.get_or_create(&ReasonLabel { reason: rejection.reason() }).inc();
     }
 }
 
@@ -34,7 +34,7 @@ impl RejectionMetrics {
 #[derive(Debug)]
 pub(crate) enum AuthRejection {
     /// The credentials are missing or invalid. Clients drop their data.
-    Unknown,
+    Unauthenticated,
     /// The principal is not authorized, for the given reason. Clients drop their data.
     Forbidden(String),
     /// Too many password checks are pending. Clients retry.
@@ -42,58 +42,57 @@ pub(crate) enum AuthRejection {
     /// The source of tokens or keys is unreachable. Clients retry.
     Unverifiable,
     /// The listener's rate limit is exceeded. Clients retry after the given delay.
-    TooMany(Duration),
+    RateLimited(Duration),
 }
 
 impl AuthRejection {
     /// Returns the value of the `reason` label.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Unknown => "unknown",
+            Self::Unauthenticated => "unknown",
             Self::Forbidden(_) => "forbidden",
             Self::Busy | Self::Unverifiable => "unjudged",
-            Self::TooMany(_) => "rate",
+            Self::RateLimited(_) => "rate",
         }
     }
 
-    fn text(&self) -> &str {
+    fn message(&self) -> &str {
         match self {
-            Self::Unknown => "name, password or token is wrong or missing",
-            Self::Forbidden(why) => why,
-            Self::Busy => "too many passwords are being checked: come back shortly",
+            Self::Unauthenticated => "missing or invalid user name, password or token",
+            Self::Forbidden(reason) => reason,
+            Self::Busy => "too many pending password checks; retry later",
             Self::Unverifiable => {
-                "nobody can say at the moment whether your token is right: come back shortly"
+                "cannot verify the token because the metadata service or OIDC provider is unavailable; \
+                 retry later"
             }
-            Self::TooMany(_) => {
-                "more requests than rate_limit of the web configuration allows: come back shortly"
-            }
+            Self::RateLimited(_) => "rate limit exceeded (rate_limit in the web configuration); retry later",
         }
     }
 
-    pub(crate) fn http(self) -> Response {
+    pub(crate) fn into_http_response(self) -> Response {
         let (status, name, value) = match &self {
-            Self::Unknown => {
+            Self::Unauthenticated => {
                 (StatusCode::UNAUTHORIZED, header::WWW_AUTHENTICATE, r#"Basic realm="tricord""#.to_owned())
             }
-            Self::Forbidden(why) => return (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
+            Self::Forbidden(reason) => return (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
             Self::Busy | Self::Unverifiable => {
                 (StatusCode::SERVICE_UNAVAILABLE, header::RETRY_AFTER, "1".to_owned())
             }
-            Self::TooMany(wait) => {
-                let seconds = wait.as_secs_f64().ceil().max(1.0);
+            Self::RateLimited(retry_after) => {
+                let seconds = retry_after.as_secs_f64().ceil().max(1.0);
                 (StatusCode::TOO_MANY_REQUESTS, header::RETRY_AFTER, seconds.to_string())
             }
         };
-        (status, [(name, value)], format!("{}\n", self.text())).into_response()
+        (status, [(name, value)], format!("{}\n", self.message())).into_response()
     }
 
-    pub(crate) fn grpc(self) -> Response {
-        let text = self.text();
+    pub(crate) fn into_grpc_response(self) -> Response {
+        let message = self.message();
         let status = match &self {
-            Self::Unknown => tonic::Status::unauthenticated(text),
-            Self::Forbidden(_) => tonic::Status::permission_denied(text),
+            Self::Unauthenticated => tonic::Status::unauthenticated(message),
+            Self::Forbidden(_) => tonic::Status::permission_denied(message),
             // Collectors retry after `UNAVAILABLE`, but not after the other codes that would fit.
-            Self::Busy | Self::Unverifiable | Self::TooMany(_) => tonic::Status::unavailable(text),
+            Self::Busy | Self::Unverifiable | Self::RateLimited(_) => tonic::Status::unavailable(message),
         };
         status.into_http::<Body>()
     }

@@ -5,21 +5,21 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use axum::http::{HeaderName, HeaderValue};
-use tricord_runtime::{Rate, TokenBuckets};
+use tricord_runtime::{TokenBuckets, TokenRate};
 
-use crate::error::{WebConfigError, wrong};
+use crate::error::{WebConfigError, invalid_config};
 use crate::rejection::AuthRejection;
-use crate::tls::{PeerTls, Tls};
-use crate::users::Users;
+use crate::tls::{PeerTls, ServerTls};
+use crate::users::BasicAuthUsers;
 
 /// The TLS setup, users, response headers and rate limit of a listener.
 #[derive(Debug, Default)]
 pub struct WebRules {
-    pub(crate) tls: Option<Tls>,
-    pub(crate) users: Users,
+    pub(crate) tls: Option<ServerTls>,
+    pub(crate) users: BasicAuthUsers,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
-    pub(crate) rate: Option<Rate>,
-    pub(crate) taken: TokenBuckets,
+    pub(crate) rate: Option<TokenRate>,
+    pub(crate) rate_limiter: TokenBuckets,
 }
 
 impl WebRules {
@@ -31,8 +31,8 @@ impl WebRules {
 
     /// Returns whether clients must authenticate with a password or a certificate.
     #[must_use]
-    pub fn asks_who(&self) -> bool {
-        !self.users.is_empty() || self.tls.as_ref().is_some_and(Tls::verifies_clients)
+    pub fn requires_authentication(&self) -> bool {
+        !self.users.is_empty() || self.tls.as_ref().is_some_and(ServerTls::verifies_clients)
     }
 
     /// Returns the names of the basic authentication users.
@@ -44,7 +44,7 @@ impl WebRules {
     /// Returns the TLS client configuration for calls to peers whose certificates are signed by the client
     /// CA.
     #[must_use]
-    pub fn peer(&self) -> Option<PeerTls> {
+    pub fn peer_tls(&self) -> Option<PeerTls> {
         self.tls.as_ref()?.peer().cloned()
     }
 
@@ -54,17 +54,19 @@ impl WebRules {
     /// # Errors
     /// [`WebConfigError`] if users or a rate limit are configured, client certificates are not verified, or
     /// peers would reject this process's certificate.
-    pub fn for_peers(self) -> Result<Self, WebConfigError> {
+    pub fn validate_for_peers(self) -> Result<Self, WebConfigError> {
         if !self.users.is_empty() || self.rate.is_some() {
-            return wrong(
-                "basic_auth_users and rate_limit are for the ports of users: processes have certificates",
+            return invalid_config(
+                "basic_auth_users and rate_limit are not supported for internal RPC, where processes \
+                 authenticate with certificates",
             );
         }
-        match self.tls.as_ref().and_then(Tls::peer) {
-            Some(peer) => peer.check()?,
+        match self.tls.as_ref().and_then(ServerTls::peer) {
+            Some(peer) => peer.check_own_certificate()?,
             None => {
-                return wrong(
-                    "tls_server_config: client_ca_file is needed, and client_auth_type RequireAndVerifyClientCert",
+                return invalid_config(
+                    "tls_server_config: internal RPC requires client_ca_file and client_auth_type \
+                     RequireAndVerifyClientCert",
                 );
             }
         }
@@ -73,13 +75,13 @@ impl WebRules {
 
     /// Returns the expiry of the server certificate, in seconds since the Unix epoch.
     #[must_use]
-    pub fn certificate_end_s(&self) -> Option<i64> {
-        self.tls.as_ref().and_then(Tls::end_s)
+    pub fn certificate_expiry_s(&self) -> Option<i64> {
+        self.tls.as_ref().and_then(ServerTls::expiry_s)
     }
 
-    pub(crate) fn count(&self) -> Result<(), AuthRejection> {
-        static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    pub(crate) fn check_rate_limit(&self) -> Result<(), AuthRejection> {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let Some(rate) = self.rate else { return Ok(()) };
-        self.taken.take("", 1, rate, BEGIN.elapsed()).map_err(AuthRejection::TooMany)
+        self.rate_limiter.take("", 1, rate, START.elapsed()).map_err(AuthRejection::RateLimited)
     }
 }

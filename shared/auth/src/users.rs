@@ -12,29 +12,29 @@ use base64::engine::general_purpose::STANDARD;
 use bcrypt::HashParts;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use tokio::sync::{Mutex as Turn, OnceCell};
+use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use tricord_runtime::blocking;
 
-use crate::error::{WebConfigError, wrong};
+use crate::error::{WebConfigError, invalid_config};
 
 /// The maximum number of pending comparisons. A longer queue would exceed the timeouts of clients.
-const MAX_WAITING: usize = 100;
+const MAX_PENDING_COMPARISONS: usize = 100;
 /// The cache size at which the results for incorrect passwords are evicted.
 const MAX_CACHED_PASSWORDS: usize = 1000;
 
 /// The basic authentication users. If there are none, every request is accepted.
 #[derive(Default)]
-pub(crate) struct Users {
+pub(crate) struct BasicAuthUsers {
     hashes: BTreeMap<String, String>,
-    answers: Arc<PasswordCache>,
+    cache: Arc<PasswordCache>,
 }
 
 /// Cache of finished and pending password comparisons. The key is a digest of all inputs, so entries stay
 /// valid after the configuration is reloaded.
 #[derive(Default)]
 struct PasswordCache {
-    known: Mutex<HashMap<[u8; 32], Arc<OnceCell<bool>>>>,
-    turn: Arc<Turn<()>>,
+    entries: Mutex<HashMap<[u8; 32], Arc<OnceCell<bool>>>>,
+    bcrypt_lock: Arc<AsyncMutex<()>>,
 }
 
 /// The result of basic authentication.
@@ -42,30 +42,32 @@ struct PasswordCache {
 pub(crate) enum AuthResult {
     /// Contains the user name, or `None` if no users are configured.
     Authenticated(Option<String>),
-    Unknown,
+    Unauthenticated,
     /// Too many comparisons are pending to check the password.
     Busy,
 }
 
-impl fmt::Debug for Users {
+impl fmt::Debug for BasicAuthUsers {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_set().entries(self.hashes.keys()).finish()
     }
 }
 
-impl Users {
+impl BasicAuthUsers {
     /// Validates a map from user names to bcrypt hashes.
     pub(crate) fn new(hashes: BTreeMap<String, String>) -> Result<Self, WebConfigError> {
         for (name, hash) in &hashes {
             if name.is_empty() || name.contains(':') {
-                let begin = name.split(':').next().unwrap_or_default();
-                return wrong(format!(
-                    "basic_auth_users: a name cannot be empty or have a colon, as behind {begin:?}"
+                let prefix = name.split(':').next().unwrap_or_default();
+                return invalid_config(format!(
+                    "basic_auth_users: the user name starting with {prefix:?} is invalid; names must \
+                     not be empty or contain a colon"
                 ));
             }
             if !hash.is_ascii() || HashParts::from_str(hash).is_err() {
-                return wrong(format!(
-                    "basic_auth_users: what {name:?} has is no hash by bcrypt: make one with `htpasswd -nB {name}`"
+                return invalid_config(format!(
+                    "basic_auth_users: the password of {name:?} is not a bcrypt hash; generate one with \
+                     `htpasswd -nB {name}`"
                 ));
             }
         }
@@ -81,64 +83,67 @@ impl Users {
     }
 
     /// Verifies the credentials in an `Authorization` header.
-    pub(crate) async fn judge(&self, said: Option<&HeaderValue>) -> AuthResult {
+    pub(crate) async fn authenticate(&self, header: Option<&HeaderValue>) -> AuthResult {
         if self.is_empty() {
             return AuthResult::Authenticated(None);
         }
-        let Some((name, password)) = said.and_then(read) else { return AuthResult::Unknown };
+        let Some((name, password)) = header.and_then(parse_basic_auth) else {
+            return AuthResult::Unauthenticated;
+        };
         // An unknown user is checked against another user's hash, so that timing does not reveal which users
         // exist.
         let hash = self.hashes.get(&name).or_else(|| self.hashes.values().next());
         let (is_known, Some(hash)) = (self.hashes.contains_key(&name), hash.cloned()) else {
-            return AuthResult::Unknown;
+            return AuthResult::Unauthenticated;
         };
         // Each unknown name has its own cache entry, so that it takes as long as a known name.
-        let whose = if is_known { "" } else { &name };
-        let Some(answer) = self.answers.place(digest(whose, &hash, &password)) else {
+        let cache_name = if is_known { "" } else { &name };
+        let Some(entry) = self.cache.get_or_insert(cache_key(cache_name, &hash, &password)) else {
             return AuthResult::Busy;
         };
-        let turn = Arc::clone(&self.answers.turn);
+        let bcrypt_lock = Arc::clone(&self.cache.bcrypt_lock);
         let compare = async move || {
-            let turn = turn.lock_owned().await;
+            let guard = bcrypt_lock.lock_owned().await;
             // The lock is held until the comparison finishes, even if the request is canceled.
             let compare = move || {
-                let _turn = turn;
+                let _guard = guard;
                 bcrypt::verify(&password, &hash).unwrap_or(false)
             };
             blocking(compare).await
         };
-        let is_right = *answer.get_or_init(compare).await;
-        if is_right && is_known { AuthResult::Authenticated(Some(name)) } else { AuthResult::Unknown }
+        let is_match = *entry.get_or_init(compare).await;
+        if is_match && is_known { AuthResult::Authenticated(Some(name)) } else { AuthResult::Unauthenticated }
     }
 
     /// Carries over the password cache from the previous configuration.
-    pub(crate) fn after(&mut self, former: &Self) {
-        self.answers = Arc::clone(&former.answers);
+    pub(crate) fn inherit_state(&mut self, previous: &Self) {
+        self.cache = Arc::clone(&previous.cache);
     }
 }
 
 impl PasswordCache {
     /// Returns the cache entry for a digest and creates it if necessary. Returns `None` if too many
     /// comparisons are pending.
-    fn place(&self, said: [u8; 32]) -> Option<Arc<OnceCell<bool>>> {
-        let mut known = self.known.lock();
-        if let Some(answer) = known.get(&said) {
-            return Some(Arc::clone(answer));
+    fn get_or_insert(&self, key: [u8; 32]) -> Option<Arc<OnceCell<bool>>> {
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.get(&key) {
+            return Some(Arc::clone(entry));
         }
-        if known.len() >= MAX_CACHED_PASSWORDS {
-            known.retain(|_, answer| answer.get() == Some(&true) || Arc::strong_count(answer) > 1);
+        if entries.len() >= MAX_CACHED_PASSWORDS {
+            entries.retain(|_, entry| entry.get() == Some(&true) || Arc::strong_count(entry) > 1);
         }
-        let is_waiting =
-            |answer: &&Arc<OnceCell<bool>>| !answer.initialized() && Arc::strong_count(answer) > 1;
-        if known.len() >= MAX_WAITING && known.values().filter(is_waiting).count() >= MAX_WAITING {
+        let is_pending = |entry: &&Arc<OnceCell<bool>>| !entry.initialized() && Arc::strong_count(entry) > 1;
+        if entries.len() >= MAX_PENDING_COMPARISONS
+            && entries.values().filter(is_pending).count() >= MAX_PENDING_COMPARISONS
+        {
             return None;
         }
-        Some(Arc::clone(known.entry(said).or_default()))
+        Some(Arc::clone(entries.entry(key).or_default()))
     }
 }
 
 /// Parses the user name and password in a basic `Authorization` header.
-fn read(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
+fn parse_basic_auth(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
@@ -149,7 +154,7 @@ fn read(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
 }
 
 /// Returns the cache key. It is a digest, so that the cache stores no passwords.
-fn digest(name: &str, hash: &str, password: &[u8]) -> [u8; 32] {
+fn cache_key(name: &str, hash: &str, password: &[u8]) -> [u8; 32] {
     let mut hasher = Sha256::new();
     for part in [name, hash] {
         hasher.update((part.len() as u64).to_le_bytes());

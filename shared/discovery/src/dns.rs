@@ -43,18 +43,19 @@ impl DnsSdConfig {
             return Err(ConfigError::MissingNamesOrPort);
         }
         let refresh_interval = Duration::from(self.refresh_interval.unwrap_or(DEFAULT_REFRESH_INTERVAL));
-        let name = |host| DnsName { host, port: self.port, is_v6: kind == "AAAA", refresh_interval };
-        Ok(self.names.into_iter().map(name).collect())
+        let to_dns_name = |host| DnsName { host, port: self.port, is_v6: kind == "AAAA", refresh_interval };
+        Ok(self.names.into_iter().map(to_dns_name).collect())
     }
 }
 
 impl DnsName {
     pub(crate) async fn resolve(&self) -> Result<Vec<TargetGroup>, String> {
-        let found = timeout(DNS_TIMEOUT, tokio::net::lookup_host((self.host.as_str(), self.port))).await;
-        let found = found.map_err(|_| format!("{}: no answer from DNS within {DNS_TIMEOUT:?}", self.host))?;
-        let found = found.map_err(|error| format!("{}: {error}", self.host))?;
+        let lookup = timeout(DNS_TIMEOUT, tokio::net::lookup_host((self.host.as_str(), self.port))).await;
+        let lookup =
+            lookup.map_err(|_| format!("{}: DNS lookup timed out after {DNS_TIMEOUT:?}", self.host))?;
+        let addresses = lookup.map_err(|error| format!("{}: {error}", self.host))?;
         let targets =
-            found.filter(|address| address.is_ipv6() == self.is_v6).map(|address| address.to_string());
+            addresses.filter(|address| address.is_ipv6() == self.is_v6).map(|address| address.to_string());
         let labels = LabelSet::from([("__meta_dns_name".to_owned(), self.host.clone())]);
         Ok(vec![TargetGroup { targets: targets.collect(), labels }])
     }

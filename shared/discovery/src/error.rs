@@ -6,18 +6,19 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The list of files is empty.
-    #[error("file_sd_configs needs files")]
+    #[error("file_sd_configs: files must not be empty")]
     MissingFiles,
     /// A file pattern has an unknown extension or a misplaced wildcard.
     #[error(
-        "file_sd_configs: {} is not supported: files end in .json, .yml or .yaml, and their name may have one *",
+        "file_sd_configs: {} is not supported; the file name must end in .json, .yml or .yaml, and may \
+         contain one *",
         .0.display()
     )]
     UnsupportedPattern(PathBuf),
     /// The DNS record type is neither A nor AAAA.
-    #[error("dns_sd_configs: type {0} is not supported: write type A or AAAA, and a port")]
+    #[error("dns_sd_configs: type {0} is not supported; set type to A or AAAA, and set port")]
     UnsupportedRecordType(String),
     /// The list of DNS names is empty, or the port is not set.
-    #[error("dns_sd_configs needs names and a port")]
+    #[error("dns_sd_configs: names and port are required")]
     MissingNamesOrPort,
 }

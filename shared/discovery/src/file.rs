@@ -31,8 +31,8 @@ impl FileSdConfig {
             let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let has_known_extension =
                 [".json", ".yml", ".yaml"].iter().any(|suffix| name.to_ascii_lowercase().ends_with(suffix));
-            let stars = file.to_str().map_or(0, |path| path.matches('*').count());
-            if !has_known_extension || stars > 1 || stars != name.matches('*').count() {
+            let wildcards = file.to_str().map_or(0, |path| path.matches('*').count());
+            if !has_known_extension || wildcards > 1 || wildcards != name.matches('*').count() {
                 return Err(ConfigError::UnsupportedPattern(file));
             }
             Ok(dir.join(file))
@@ -47,13 +47,13 @@ impl FileSdConfig {
 /// The `glob` crate would also interpret `?` and `[`, which are literal here.
 pub(crate) fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
     let name = pattern.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some((before, after)) = name.split_once('*') else { return vec![pattern.to_owned()] };
+    let Some((prefix, suffix)) = name.split_once('*') else { return vec![pattern.to_owned()] };
     let dir = pattern.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let fits = |name: &str| {
-        name.len() >= before.len() + after.len() && name.starts_with(before) && name.ends_with(after)
+    let is_match = |name: &str| {
+        name.len() >= prefix.len() + suffix.len() && name.starts_with(prefix) && name.ends_with(suffix)
     };
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let names = entries.filter(|entry| entry.file_name().to_str().is_some_and(fits));
+    let names = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_match));
     names.map(|entry| entry.path()).collect()
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn read_groups(path: &Path) -> Result<Vec<TargetGroup>, String> {
     let text = tricord_yaml::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
     if text.trim().is_empty() {
         // The file may be in the middle of being rewritten.
-        return Err(format!("{} is empty; to name nobody, write []", path.display()));
+        return Err(format!("{} is empty; write [] for an empty list of targets", path.display()));
     }
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let groups: Result<Vec<TargetGroup>, String> = match is_json {

@@ -1,8 +1,8 @@
 //! Prometheus service discovery from files and DNS.
 //!
-//! Embed [`FileSdConfig`] and [`DnsSdConfig`] in a configuration file, validate them into [`Sources`], and
-//! call [`Discovery::refresh`] periodically. A source that fails keeps its last known targets. The caller
-//! decides what the targets are for, and applies relabeling.
+//! Embed [`FileSdConfig`] and [`DnsSdConfig`] in a configuration file, validate them into
+//! [`DiscoverySources`], and call [`ServiceDiscovery::refresh`] periodically. A source that fails keeps its
+//! last known targets. The caller decides what the targets are for, and applies relabeling.
 
 mod dns;
 mod error;
@@ -23,13 +23,13 @@ pub use target_group::TargetGroup;
 
 /// Validated file patterns and DNS names. Equal sources discover the same targets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sources {
+pub struct DiscoverySources {
     /// Paths, each with at most one `*` in the file name.
     files: Vec<PathBuf>,
     names: Vec<DnsName>,
 }
 
-impl Sources {
+impl DiscoverySources {
     /// Validates the configuration. File patterns are relative to `dir`.
     ///
     /// # Errors
@@ -54,8 +54,8 @@ impl Sources {
 
 /// Polls [`DiscoverySources`] and caches the last successful result of each file and DNS name.
 #[derive(Debug)]
-pub struct Discovery {
-    sources: Sources,
+pub struct ServiceDiscovery {
+    sources: DiscoverySources,
     files: BTreeMap<PathBuf, DiscoveryResult>,
     /// The time and result of the last lookup, in the order of `sources.names`.
     names: Vec<(Option<Instant>, DiscoveryResult)>,
@@ -81,8 +81,8 @@ impl DiscoveryResult {
     }
 }
 
-impl Discovery {
-    fn new(sources: Sources) -> Self {
+impl ServiceDiscovery {
+    fn new(sources: DiscoverySources) -> Self {
         let names = sources.names.iter().map(|_| (None, DiscoveryResult::default())).collect();
         Self { sources, files: BTreeMap::new(), names }
     }
@@ -90,9 +90,9 @@ impl Discovery {
     /// Takes the discovery with equal sources out of `previous`, or creates a new one. This keeps cached
     /// targets across a configuration reload.
     #[must_use]
-    pub fn reuse_or_new(sources: &Sources, previous: &mut Vec<Self>) -> Self {
+    pub fn reuse_or_new(sources: &DiscoverySources, previous: &mut Vec<Self>) -> Self {
         match previous.iter().position(|discovery| discovery.sources == *sources) {
-            Some(at) => previous.swap_remove(at),
+            Some(index) => previous.swap_remove(index),
             None => Self::new(sources.clone()),
         }
     }
@@ -107,18 +107,18 @@ impl Discovery {
     /// targets.
     pub async fn refresh(&mut self) -> Vec<TargetGroup> {
         let patterns = self.sources.files.clone();
-        let read = blocking(move || {
+        let file_results = blocking(move || {
             let files = patterns.iter().flat_map(|pattern| file::expand_pattern(pattern));
             files.map(|path| (file::read_groups(&path), path)).collect::<Vec<_>>()
         });
-        let read = read.await;
+        let file_results = file_results.await;
         // Drop the targets of files that no longer match a pattern.
-        self.files.retain(|known, _| read.iter().any(|(_, path)| path == known));
-        for (result, path) in read {
+        self.files.retain(|cached_path, _| file_results.iter().any(|(_, path)| path == cached_path));
+        for (result, path) in file_results {
             self.files.entry(path).or_default().update(result);
         }
         for (name, (resolved_at, cached)) in self.sources.names.iter().zip(&mut self.names) {
-            if resolved_at.is_none_or(|at| at.elapsed() >= name.refresh_interval) {
+            if resolved_at.is_none_or(|last_lookup| last_lookup.elapsed() >= name.refresh_interval) {
                 cached.update(name.resolve().await);
                 *resolved_at = Some(Instant::now());
             }
@@ -135,26 +135,28 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn files_come_change_and_go() {
+    async fn tracks_added_changed_and_removed_files() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
-        let sources =
-            Sources { files: vec![dir.path().join("am-*.yml"), dir.path().join("one.json")], names: vec![] };
-        let mut discovery = Discovery::new(sources);
-        let mut look = async || {
+        let sources = DiscoverySources {
+            files: vec![dir.path().join("am-*.yml"), dir.path().join("one.json")],
+            names: vec![],
+        };
+        let mut discovery = ServiceDiscovery::new(sources);
+        let mut discover = async || {
             let groups = discovery.refresh().await;
             groups.into_iter().flat_map(|group| group.targets).collect::<Vec<_>>().join(" ")
         };
         write("am-a.yml", "- targets: ['a:9093']");
         write("other.yml", "- targets: ['other:9093']");
         write("one.json", "[{\"targets\": [\"j:9093\"], \"labels\": {\"zone\": \"x\"}}]");
-        assert_eq!(look().await, "a:9093 j:9093");
+        assert_eq!(discover().await, "a:9093 j:9093");
         write("am-b.yml", "- targets: ['b:9093', 'c:9093']");
         // A partially written file keeps its previous targets.
         write("one.json", "[{\"targets\": [");
-        assert_eq!(look().await, "a:9093 b:9093 c:9093 j:9093");
+        assert_eq!(discover().await, "a:9093 b:9093 c:9093 j:9093");
         fs::remove_file(dir.path().join("am-b.yml")).unwrap();
         write("one.json", "[]");
-        assert_eq!(look().await, "a:9093");
+        assert_eq!(discover().await, "a:9093");
     }
 }

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_the_new_one_and_nothing_else_is_left() {
+    fn replace_leaves_no_temporary_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("map.json");
         for bytes in [&b"a long text"[..], b"short", b""] {
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_written_one_does_not_count() {
+    fn ignores_temporary_file_left_by_crash() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity");
         replace(&path, b"former").unwrap();
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_leaves_the_former_file() {
+    fn failure_keeps_old_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("floor");
         replace(&path, b"former").unwrap();

@@ -4,21 +4,24 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The bytes are not a valid encoding of this version or an older one.
-    #[error("cannot read a {what}: {why}")]
+    #[error("cannot read a {subject}: {reason}")]
     Encoding {
         /// Either `fragment` or `partial`.
-        what: &'static str,
+        subject: &'static str,
         /// The reason why decoding failed.
-        why: String,
+        reason: String,
     },
     /// The sender uses a newer version.
-    #[error("{what} has version {found}, this build knows versions up to {known}: upgrade this node")]
+    #[error(
+        "{subject} has version {found}, but this node supports only versions up to {supported}; upgrade \
+         this node"
+    )]
     Version {
         /// Either `fragment` or `partial`.
-        what: &'static str,
+        subject: &'static str,
         /// The sender's version.
         found: u8,
         /// The latest version that this node supports.
-        known: u8,
+        supported: u8,
     },
 }

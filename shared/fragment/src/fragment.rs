@@ -1,14 +1,16 @@
 //! Query fragments: the requests that the query engine sends to data nodes.
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Matcher, PastLogs, with_regex_budget};
+use tricord_model::{ExpiredLogs, Matcher, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
-use tricord_promql::value::Grid;
+use tricord_promql::value::EvalGrid;
 
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
-use crate::trace::{Condition, Field, SearchQuery, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues};
+use crate::trace::{
+    SearchQuery, SpanCondition, SpanField, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues,
+};
 
 /// The fragment format version that this release writes. Adding a field with a default value is compatible;
 /// any other change needs a new version.
@@ -25,7 +27,8 @@ pub struct Fragment {
     pub horizon_ms: i64,
     /// Log records that expire before the retention horizon reaches them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub past_logs: Vec<PastLogs>,
+    #[serde(rename = "past_logs")]
+    pub expired_logs: Vec<ExpiredLogs>,
     /// Resource limits for running the fragment.
     pub limits: QueryLimits,
     /// The operation to run.
@@ -95,9 +98,9 @@ pub enum FragmentBody {
     /// byte and the value.
     SpanTagValues {
         /// The field whose values are listed.
-        field: Field,
+        field: SpanField,
         /// Conditions that a span must all satisfy.
-        conditions: Vec<Condition>,
+        conditions: Vec<SpanCondition>,
         /// Earliest span start time, in nanoseconds.
         start_ns: u64,
         /// Latest span start time, in nanoseconds; 0 for unlimited.
@@ -142,9 +145,9 @@ pub struct PromqlFragment {
     /// expression has no enclosing parentheses.
     pub expr: String,
     /// The fragment's evaluation timestamps. Inside a subquery, they differ from those of the query.
-    pub grid: Grid,
+    pub grid: EvalGrid,
     /// The top-level query's evaluation timestamps, for `@ start()`, `@ end()`, `step()` and `range()`.
-    pub query: Grid,
+    pub query: EvalGrid,
     /// The lookback delta of instant selectors, in milliseconds.
     pub lookback_ms: i64,
     /// The step of subqueries that do not specify one, in milliseconds.
@@ -161,7 +164,8 @@ pub struct PromqlFragment {
     pub histogram_stats: bool,
     /// Return only this many series, the first in label order; 0 returns all series.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub first: u64,
+    #[serde(rename = "first")]
+    pub series_limit: u64,
     /// The aggregation to apply to the resulting series, if any.
     pub aggregate: Option<AggregateSpec>,
 }
@@ -185,7 +189,7 @@ impl Fragment {
     /// [`Error::Encoding`] if serialization fails.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![FRAGMENT_VERSION];
-        rmp_serde::encode::write_named(&mut bytes, self).map_err(|error| encoding(&error))?;
+        rmp_serde::encode::write_named(&mut bytes, self).map_err(|error| encoding_error(&error))?;
         Ok(bytes)
     }
 
@@ -197,16 +201,18 @@ impl Fragment {
         match bytes.split_first() {
             Some((&FRAGMENT_VERSION, body)) => {
                 let decoded = with_regex_budget(|| rmp_serde::from_slice::<Self>(body));
-                decoded.map_err(|error| encoding(&error))?.map_err(|error| encoding(&error))
+                decoded.map_err(|error| encoding_error(&error))?.map_err(|error| encoding_error(&error))
             }
-            Some((&found, _)) => Err(Error::Version { what: "fragment", found, known: FRAGMENT_VERSION }),
-            None => Err(Error::Encoding { what: "fragment", why: "it is empty".to_owned() }),
+            Some((&found, _)) => {
+                Err(Error::Version { subject: "fragment", found, supported: FRAGMENT_VERSION })
+            }
+            None => Err(Error::Encoding { subject: "fragment", reason: "input is empty".to_owned() }),
         }
     }
 }
 
-fn encoding(error: &dyn std::fmt::Display) -> Error {
-    Error::Encoding { what: "fragment", why: error.to_string() }
+fn encoding_error(error: &dyn std::fmt::Display) -> Error {
+    Error::Encoding { subject: "fragment", reason: error.to_string() }
 }
 
 #[cfg(test)]
@@ -219,20 +225,20 @@ mod tests {
         let matcher = Matcher::new("job", MatchOp::Regex, "a|b").unwrap();
         let query = LabelQuery { matchers: vec![vec![matcher]], start_ms: 1, end_ms: 2, limit: 3 };
         let body = FragmentBody::LabelValues { name: "x".into(), query };
-        let past_logs = vec![PastLogs { selector: "{a=\"b\"}".to_owned(), before_ms: 4 }];
-        Fragment { now_ms: 5, horizon_ms: i64::MIN, past_logs, limits: QueryLimits::default(), body }
+        let expired_logs = vec![ExpiredLogs { selector: "{a=\"b\"}".to_owned(), before_ms: 4 }];
+        Fragment { now_ms: 5, horizon_ms: i64::MIN, expired_logs, limits: QueryLimits::default(), body }
     }
 
     #[test]
-    fn a_fragment_comes_back_as_it_was() {
+    fn fragment_round_trips() {
         assert_eq!(Fragment::decode(&example().encode().unwrap()), Ok(example()));
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn reports_unsupported_version() {
         let mut bytes = example().encode().unwrap();
         bytes[0] = 9;
         let error = Fragment::decode(&bytes).unwrap_err();
-        assert_eq!(error, Error::Version { what: "fragment", found: 9, known: 1 });
+        assert_eq!(error, Error::Version { subject: "fragment", found: 9, supported: 1 });
     }
 }

@@ -19,15 +19,15 @@ use tricord_model::{Epoch, ShardId, Tenant};
 
 pub use error::Error;
 pub use fragment::{AggregateSpec, FRAGMENT_VERSION, Fragment, FragmentBody, LabelQuery, PromqlFragment};
-pub use limits::{Estimate, FragmentStats, QueryLimits};
-pub use partial::{Cardinality, Partial, PartialBody};
+pub use limits::{CostEstimate, FragmentStats, QueryLimits};
+pub use partial::{CardinalityStats, Partial, PartialBody};
 
 /// A data node in the same process as the query engine, which can be called without encoding.
 pub trait LocalNode: Send + Sync {
     /// Runs a small fragment on the calling thread if it can finish within milliseconds and without blocking.
     /// Returns the partial and its [`PartialBody::encoded_len`], or `None` if the caller must send a regular
     /// request instead.
-    fn at_once(
+    fn try_execute_inline(
         &self,
         tenant: &Tenant,
         shards: &[(ShardId, Epoch)],

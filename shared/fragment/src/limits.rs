@@ -22,7 +22,7 @@ impl Default for QueryLimits {
 
 /// The cost of reading a selector, estimated from the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Estimate {
+pub struct CostEstimate {
     /// Number of matching series.
     pub series: u64,
     /// Estimated number of samples in the time range, assuming that the matching series have an average
@@ -30,7 +30,7 @@ pub struct Estimate {
     pub samples: u64,
 }
 
-impl Estimate {
+impl CostEstimate {
     /// Adds the estimate for other shards.
     pub fn add(&mut self, other: &Self) {
         self.series += other.series;
@@ -49,10 +49,12 @@ pub struct FragmentStats {
     pub spans: u64,
     /// Scanned spans that also represent spans dropped by sampling.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub standing_spans: u64,
+    #[serde(rename = "standing_spans")]
+    pub weighted_spans: u64,
     /// Whether the requested trace was dropped by sampling.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub left_out: bool,
+    #[serde(rename = "left_out")]
+    pub is_sampled_out: bool,
     /// Log lines scanned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lines: u64,
@@ -81,8 +83,8 @@ impl FragmentStats {
         self.series += other.series;
         self.samples += other.samples;
         self.spans += other.spans;
-        self.standing_spans += other.standing_spans;
-        self.left_out |= other.left_out;
+        self.weighted_spans += other.weighted_spans;
+        self.is_sampled_out |= other.is_sampled_out;
         self.lines += other.lines;
         self.skipped_lines += other.skipped_lines;
         self.skipped_bytes += other.skipped_bytes;

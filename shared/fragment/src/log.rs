@@ -21,19 +21,21 @@ pub struct LogLinesQuery {
     pub forward: bool,
     /// If set, returns only the lines after this cursor in query order, and fills in [`LogLine::ordinal`].
     #[serde(default)]
-    pub from: Option<LogPlace>,
+    #[serde(rename = "from")]
+    pub cursor: Option<LogCursor>,
 }
 
 /// A position between two lines of a query result. It is the same on every replica, whether the lines are in
 /// memory or on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogPlace {
+pub struct LogCursor {
     /// Timestamp in nanoseconds.
     pub time_ns: i64,
     /// The stream key, as in [`LogLine::stream`].
     pub stream: u64,
     /// Number of matching lines with this stream and timestamp that arrived before the position.
-    pub before: u64,
+    #[serde(rename = "before")]
+    pub preceding_lines: u64,
 }
 
 /// A query for the series of one LogQL range aggregation.
@@ -151,7 +153,7 @@ pub struct LogLine {
     pub stream: u64,
     /// Number of matching lines with the same stream and timestamp that arrived earlier. Always 0 if the
     /// query has no cursor.
-    pub nth: u64,
+    pub ordinal: u64,
     /// Index of the line's labels in [`LogLines::labels`].
     pub labels: u32,
     /// The content of the line.
@@ -172,22 +174,22 @@ impl LogStreamSummary {
 
 impl LogLines {
     /// Appends the lines of `other` and adjusts their label indexes.
-    pub fn append(&mut self, more: Self) {
+    pub fn append(&mut self, other: Self) {
         if self.lines.is_empty() {
-            *self = more;
+            *self = other;
             return;
         }
-        let before = self.labels.len() as u32;
-        self.labels.extend(more.labels);
-        self.lines.extend(more.lines.into_iter().map(|mut line| {
-            line.labels += before;
+        let label_offset = self.labels.len() as u32;
+        self.labels.extend(other.labels);
+        self.lines.extend(other.lines.into_iter().map(|mut line| {
+            line.labels += label_offset;
             line
         }));
     }
 
     /// Sorts lines from several shards and keeps the first `limit`. The order is by timestamp, then stream
     /// and shard, then arrival, and is reversed unless `forward` is set.
-    pub fn keep_first(&mut self, limit: usize, forward: bool) {
+    pub fn sort_and_truncate(&mut self, limit: usize, forward: bool) {
         // A stable sort is fast on presorted runs, and preserves each shard's order of lines with the same
         // stream and timestamp.
         match forward {
@@ -209,41 +211,42 @@ impl LogLines {
             }
         }
         out.u64(self.lines.len() as u64);
-        let mut before = 0_i64;
+        let mut previous_ns = 0_i64;
         for line in &self.lines {
-            out.i64(line.time_ns.wrapping_sub(before));
+            out.i64(line.time_ns.wrapping_sub(previous_ns));
             out.raw(&line.stream.to_le_bytes());
-            out.u64(line.nth);
+            out.u64(line.ordinal);
             out.u64(u64::from(line.labels));
             out.str(&line.text);
-            before = line.time_ns;
+            previous_ns = line.time_ns;
         }
     }
 
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let mut found = Self::default();
+        let mut decoded = Self::default();
         for _ in 0..input.count(3)? {
-            let (stream, metadata, parsed) = (pairs(input)?, pairs(input)?, pairs(input)?);
-            found.labels.push(LineLabels { stream, metadata, parsed });
+            let (stream, metadata, parsed) =
+                (decode_pairs(input)?, decode_pairs(input)?, decode_pairs(input)?);
+            decoded.labels.push(LineLabels { stream, metadata, parsed });
         }
-        let mut before = 0_i64;
+        let mut previous_ns = 0_i64;
         for _ in 0..input.count(12)? {
-            let time_ns = before.wrapping_add(input.i64()?);
+            let time_ns = previous_ns.wrapping_add(input.i64()?);
             let mut stream = [0; 8];
             stream.copy_from_slice(input.raw(8)?);
-            let (nth, labels) = (input.u64()?, input.u32()?);
-            if labels as usize >= found.labels.len() {
-                return Err(CodecError::Invalid("a line of unknown labels"));
+            let (ordinal, labels) = (input.u64()?, input.u32()?);
+            if labels as usize >= decoded.labels.len() {
+                return Err(CodecError::Invalid("log line refers to an unknown label set"));
             }
             let stream = u64::from_le_bytes(stream);
-            found.lines.push(LogLine { time_ns, stream, nth, labels, text: input.str()?.to_owned() });
-            before = time_ns;
+            decoded.lines.push(LogLine { time_ns, stream, ordinal, labels, text: input.str()?.to_owned() });
+            previous_ns = time_ns;
         }
-        Ok(found)
+        Ok(decoded)
     }
 }
 
-fn pairs(input: &mut Reader<'_>) -> Result<Vec<(String, String)>, CodecError> {
+fn decode_pairs(input: &mut Reader<'_>) -> Result<Vec<(String, String)>, CodecError> {
     let count = input.count(2)?;
     (0..count).map(|_| Ok((input.str()?.to_owned(), input.str()?.to_owned()))).collect()
 }

@@ -5,20 +5,20 @@
 //! compressed with zstd.
 
 use bytes::Bytes;
-use tricord_logql::metric::Folded;
+use tricord_logql::metric::PartialSeries;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{
-    Exemplar, Labels, MetricMetadata, Points, SpanRecord, spans_of_batch, write_spans_batch,
+    Exemplar, Labels, MetricMetadata, SeriesPoints, SpanRecord, decode_spans_batch, write_spans_batch,
 };
 use tricord_promql::aggregate::GroupState;
-use tricord_promql::eval::Notes;
-use tricord_promql::value::Column;
-use tricord_traceql::metric::Folded as SpanSeries;
+use tricord_promql::eval::AnnotationCollector;
+use tricord_promql::value::SeriesColumn;
+use tricord_traceql::metric::PartialSeries as SpanSeries;
 
 use crate::error::Error;
-use crate::limits::{Estimate, FragmentStats};
+use crate::limits::{CostEstimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
-use crate::trace::{Operation, TraceSummary};
+use crate::trace::{ServiceOperation, TraceSummary};
 
 mod bulk;
 
@@ -27,15 +27,15 @@ const PARTIAL_VERSION: u8 = 3;
 /// The header is the version byte and a compression flag.
 const HEADER_BYTES: usize = 2;
 /// Smaller bodies are not compressed, because the zstd frame overhead exceeds the savings.
-const COMPRESS_FROM_BYTES: usize = 256;
+const MIN_COMPRESS_BYTES: usize = 256;
 /// A partial that declares a larger decompressed size is rejected.
-const MAX_INFLATED_BYTES: usize = 2 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 2 << 30;
 
 /// A data node's result for one fragment.
 #[derive(Clone, Debug)]
 pub struct Partial {
     /// Warnings and infos, which refer to nodes of the fragment's expression by number.
-    pub notes: Notes,
+    pub notes: AnnotationCollector,
     /// Execution statistics.
     pub stats: FragmentStats,
     /// Whether the result was truncated by a limit that the fragment specified.
@@ -48,11 +48,11 @@ pub struct Partial {
 #[derive(Clone, Debug)]
 pub enum PartialBody {
     /// Series over the fragment's grid, sorted by labels.
-    Columns(Vec<Column>),
+    Columns(Vec<SeriesColumn>),
     /// Aggregation states, sorted by group labels.
     Groups(Vec<GroupState>),
     /// Raw samples, sorted by labels.
-    Raw(Vec<(Labels, Points)>),
+    Raw(Vec<(Labels, SeriesPoints)>),
     /// Sorted strings, such as label names or values.
     Names(Vec<String>),
     /// Sorted label sets.
@@ -62,19 +62,19 @@ pub enum PartialBody {
     /// Metadata by metric family. A family can have several entries.
     Metadata(Vec<(String, MetricMetadata)>),
     /// Cardinality statistics.
-    Cardinality(Cardinality),
+    Cardinality(CardinalityStats),
     /// The spans of a trace.
     Spans(Vec<SpanRecord>),
     /// Traces, newest first.
     Traces(Vec<TraceSummary>),
     /// Service operations, sorted.
-    Operations(Vec<Operation>),
+    Operations(Vec<ServiceOperation>),
     /// The estimated cost of a read.
-    Estimate(Estimate),
+    Estimate(CostEstimate),
     /// Log lines.
     LogLines(LogLines),
     /// Aggregation states of a LogQL metric query.
-    LogSeries(Folded),
+    LogSeries(PartialSeries),
     /// Log streams, sorted by labels.
     LogStreams(Vec<LogStreamSummary>),
     /// Total counts over all matching log streams.
@@ -86,7 +86,7 @@ pub enum PartialBody {
 /// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
 /// the counts for each name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Cardinality {
+pub struct CardinalityStats {
     /// Series in memory.
     pub series: u64,
     /// Distinct label name and value pairs.
@@ -108,8 +108,13 @@ pub struct Cardinality {
 impl Partial {
     /// Creates a partial with no annotations and empty statistics.
     #[must_use]
-    pub fn of(body: PartialBody) -> Self {
-        Self { notes: Notes::default(), stats: FragmentStats::default(), truncated: false, body }
+    pub fn new(body: PartialBody) -> Self {
+        Self {
+            notes: AnnotationCollector::default(),
+            stats: FragmentStats::default(),
+            truncated: false,
+            body,
+        }
     }
 
     /// Encodes the partial as a version byte, a compression flag, the uncompressed size (only if compressed)
@@ -118,17 +123,17 @@ impl Partial {
     /// # Errors
     /// [`Error::Encoding`] if serialization or compression fails.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
-        let plain = self.encode_uncompressed()?;
-        let body = plain.get(HEADER_BYTES..).unwrap_or_default();
-        if body.len() < COMPRESS_FROM_BYTES {
-            return Ok(plain);
+        let uncompressed = self.encode_uncompressed()?;
+        let body = uncompressed.get(HEADER_BYTES..).unwrap_or_default();
+        if body.len() < MIN_COMPRESS_BYTES {
+            return Ok(uncompressed);
         }
         let mut bytes = vec![PARTIAL_VERSION, 1];
         Writer::new(&mut bytes).u64(body.len() as u64);
         // Sums and their rounding errors contain repeats of only a few bytes, which level 1 does not search
         // for.
         let level = if matches!(self.body, PartialBody::Groups(_)) { 3 } else { 1 };
-        bytes.extend(zstd::bulk::compress(body, level).map_err(|error| encoding(&error))?);
+        bytes.extend(zstd::bulk::compress(body, level).map_err(|error| encoding_error(&error))?);
         Ok(bytes)
     }
 
@@ -140,7 +145,7 @@ impl Partial {
         let mut bytes = Vec::with_capacity(self.body.size_hint());
         bytes.extend_from_slice(&[PARTIAL_VERSION, 0]);
         let out = &mut Writer::new(&mut bytes);
-        out.bytes(&pack(&(&self.notes, &self.stats, self.truncated))?);
+        out.bytes(&to_msgpack(&(&self.notes, &self.stats, self.truncated))?);
         self.body.encode(out)?;
         Ok(bytes)
     }
@@ -160,35 +165,35 @@ impl Partial {
     pub fn decode_shared(bytes: Bytes) -> Result<Self, Error> {
         let body = match bytes.get(..HEADER_BYTES) {
             Some([PARTIAL_VERSION, 0]) => bytes.slice(HEADER_BYTES..),
-            Some([PARTIAL_VERSION, 1]) => Bytes::from(inflate(&mut Reader::new(&bytes[HEADER_BYTES..]))?),
-            Some([PARTIAL_VERSION, _]) | None => return Err(encoding(&"its header is malformed")),
+            Some([PARTIAL_VERSION, 1]) => Bytes::from(decompress(&mut Reader::new(&bytes[HEADER_BYTES..]))?),
+            Some([PARTIAL_VERSION, _]) | None => return Err(encoding_error(&"malformed header")),
             Some(_) => {
                 let found = bytes.first().copied().unwrap_or_default();
-                return Err(Error::Version { what: "partial", found, known: PARTIAL_VERSION });
+                return Err(Error::Version { subject: "partial", found, supported: PARTIAL_VERSION });
             }
         };
         drop(bytes);
         let mut input = Reader::new(&body);
-        let (notes, stats, truncated) = unpack(input.bytes().map_err(|error| encoding(&error))?)?;
+        let (notes, stats, truncated) = from_msgpack(input.bytes().map_err(|error| encoding_error(&error))?)?;
         Ok(Self { notes, stats, truncated, body: PartialBody::decode(&mut input, &body)? })
     }
 
     /// Returns the decompressed size of an encoded partial. The input is not validated.
     #[must_use]
-    pub fn inflated_len(bytes: &[u8]) -> u64 {
+    pub fn decompressed_len(bytes: &[u8]) -> u64 {
         match bytes {
-            [PARTIAL_VERSION, 1, packed @ ..] => Reader::new(packed).u64().unwrap_or(0),
+            [PARTIAL_VERSION, 1, compressed @ ..] => Reader::new(compressed).u64().unwrap_or(0),
             _ => bytes.len() as u64,
         }
     }
 }
 
-fn inflate(packed: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
-    let size = usize::try_from(packed.u64()?).unwrap_or(usize::MAX);
-    if size > MAX_INFLATED_BYTES {
-        return Err(encoding(&"it inflates beyond its bound"));
+fn decompress(compressed: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
+    let size = usize::try_from(compressed.u64()?).unwrap_or(usize::MAX);
+    if size > MAX_DECOMPRESSED_BYTES {
+        return Err(encoding_error(&"decompressed size exceeds the limit"));
     }
-    zstd::bulk::decompress(packed.rest(), size).map_err(|error| encoding(&error))
+    zstd::bulk::decompress(compressed.rest(), size).map_err(|error| encoding_error(&error))
 }
 
 impl PartialBody {
@@ -204,98 +209,102 @@ impl PartialBody {
 
     /// Estimates the encoded size, so that a buffer of many megabytes is not copied repeatedly as it grows.
     fn size_hint(&self) -> usize {
-        const LABELS: usize = 256;
+        const LABELS_SIZE_HINT: usize = 256;
         match self {
-            Self::Columns(columns) => columns.iter().map(|column| LABELS + 8 * column.floats.len()).sum(),
-            Self::Raw(series) => series.iter().map(|(_, points)| LABELS + 16 * points.len()).sum(),
-            Self::Spans(spans) => LABELS + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>(),
-            Self::Names(names) => LABELS + names.iter().map(|name| 2 + name.len()).sum::<usize>(),
-            _ => LABELS,
+            Self::Columns(columns) => {
+                columns.iter().map(|column| LABELS_SIZE_HINT + 8 * column.floats.len()).sum()
+            }
+            Self::Raw(series) => series.iter().map(|(_, points)| LABELS_SIZE_HINT + 16 * points.len()).sum(),
+            Self::Spans(spans) => {
+                LABELS_SIZE_HINT + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>()
+            }
+            Self::Names(names) => LABELS_SIZE_HINT + names.iter().map(|name| 2 + name.len()).sum::<usize>(),
+            _ => LABELS_SIZE_HINT,
         }
     }
 
     fn encode(&self, out: &mut Writer<'_>) -> Result<(), Error> {
         match self {
-            Self::Columns(columns) => bulk::list(0, columns, out, |column, out| column.encode(out)),
-            Self::Groups(groups) => bulk::list(1, groups, out, |group, out| group.encode(out)),
-            Self::Raw(series) => bulk::list(2, series, out, bulk::encode_raw),
-            Self::Names(names) => bulk::list(3, names, out, |name, out| out.str(name)),
-            Self::Series(series) => bulk::list(4, series, out, |labels, out| labels.encode(out)),
-            Self::Exemplars(series) => bulk::list(5, series, out, bulk::encode_exemplars),
-            Self::Metadata(list) => packed(6, list, out)?,
-            Self::Cardinality(counts) => packed(7, counts, out)?,
+            Self::Columns(columns) => bulk::write_list(0, columns, out, |column, out| column.encode(out)),
+            Self::Groups(groups) => bulk::write_list(1, groups, out, |group, out| group.encode(out)),
+            Self::Raw(series) => bulk::write_list(2, series, out, bulk::encode_raw),
+            Self::Names(names) => bulk::write_list(3, names, out, |name, out| out.str(name)),
+            Self::Series(series) => bulk::write_list(4, series, out, |labels, out| labels.encode(out)),
+            Self::Exemplars(series) => bulk::write_list(5, series, out, bulk::encode_exemplars),
+            Self::Metadata(list) => write_msgpack(6, list, out)?,
+            Self::Cardinality(counts) => write_msgpack(7, counts, out)?,
             Self::Spans(spans) => {
                 out.u8(8);
                 write_spans_batch(spans, out);
             }
-            Self::Traces(traces) => packed(9, traces, out)?,
-            Self::Operations(list) => packed(10, list, out)?,
-            Self::Estimate(estimate) => packed(11, estimate, out)?,
+            Self::Traces(traces) => write_msgpack(9, traces, out)?,
+            Self::Operations(list) => write_msgpack(10, list, out)?,
+            Self::Estimate(estimate) => write_msgpack(11, estimate, out)?,
             Self::LogLines(lines) => {
                 out.u8(12);
                 lines.encode(out);
             }
-            Self::LogSeries(folded) => {
+            Self::LogSeries(states) => {
                 out.u8(13);
-                folded.encode(out);
+                states.encode(out);
             }
-            Self::LogStreams(streams) => bulk::list(14, streams, out, |stream, out| stream.encode(out)),
-            Self::LogTotals(totals) => packed(15, totals, out)?,
-            Self::SpanSeries(folded) => {
+            Self::LogStreams(streams) => bulk::write_list(14, streams, out, |stream, out| stream.encode(out)),
+            Self::LogTotals(totals) => write_msgpack(15, totals, out)?,
+            Self::SpanSeries(states) => {
                 out.u8(16);
-                folded.encode(out);
+                states.encode(out);
             }
         }
         Ok(())
     }
 
     /// Decodes a body from `input`, which must read from `buffer`.
-    fn decode(input: &mut Reader<'_>, whole: &Bytes) -> Result<Self, Error> {
+    fn decode(input: &mut Reader<'_>, buffer: &Bytes) -> Result<Self, Error> {
         let body = match input.u8()? {
-            0 => Self::Columns(bulk::read(input, Column::decode)?),
-            1 => Self::Groups(bulk::read(input, GroupState::decode)?),
-            2 => Self::Raw(bulk::read(input, bulk::decode_raw)?),
-            3 => Self::Names(bulk::read(input, |input| input.str().map(str::to_owned))?),
-            4 => Self::Series(bulk::read(input, Labels::decode)?),
-            5 => Self::Exemplars(bulk::read(input, bulk::decode_exemplars)?),
-            6 => Self::Metadata(unpack(input.bytes()?)?),
-            7 => Self::Cardinality(unpack(input.bytes()?)?),
-            8 => Self::Spans(spans_of_batch(input.bytes()?, whole)?),
-            9 => Self::Traces(unpack(input.bytes()?)?),
-            10 => Self::Operations(unpack(input.bytes()?)?),
-            11 => Self::Estimate(unpack(input.bytes()?)?),
+            0 => Self::Columns(bulk::read_list(input, SeriesColumn::decode)?),
+            1 => Self::Groups(bulk::read_list(input, GroupState::decode)?),
+            2 => Self::Raw(bulk::read_list(input, bulk::decode_raw)?),
+            3 => Self::Names(bulk::read_list(input, |input| input.str().map(str::to_owned))?),
+            4 => Self::Series(bulk::read_list(input, Labels::decode)?),
+            5 => Self::Exemplars(bulk::read_list(input, bulk::decode_exemplars)?),
+            6 => Self::Metadata(from_msgpack(input.bytes()?)?),
+            7 => Self::Cardinality(from_msgpack(input.bytes()?)?),
+            8 => Self::Spans(decode_spans_batch(input.bytes()?, buffer)?),
+            9 => Self::Traces(from_msgpack(input.bytes()?)?),
+            10 => Self::Operations(from_msgpack(input.bytes()?)?),
+            11 => Self::Estimate(from_msgpack(input.bytes()?)?),
             12 => Self::LogLines(LogLines::decode(input)?),
-            13 => Self::LogSeries(Folded::decode(input)?),
-            14 => Self::LogStreams(bulk::read(input, LogStreamSummary::decode)?),
-            15 => Self::LogTotals(unpack(input.bytes()?)?),
+            13 => Self::LogSeries(PartialSeries::decode(input)?),
+            14 => Self::LogStreams(bulk::read_list(input, LogStreamSummary::decode)?),
+            15 => Self::LogTotals(from_msgpack(input.bytes()?)?),
             16 => Self::SpanSeries(SpanSeries::decode(input)?),
-            _ => return Err(encoding(&"its kind is unknown")),
+            _ => return Err(encoding_error(&"unknown result type")),
         };
-        if input.is_empty() { Ok(body) } else { Err(encoding(&"bytes follow its end")) }
+        if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }
     }
 }
 
-fn packed<T: serde::Serialize>(kind: u8, value: &T, out: &mut Writer<'_>) -> Result<(), Error> {
+fn write_msgpack<T: serde::Serialize>(kind: u8, value: &T, out: &mut Writer<'_>) -> Result<(), Error> {
     out.u8(kind);
-    out.bytes(&pack(value)?);
+    out.bytes(&to_msgpack(value)?);
     Ok(())
 }
 
-fn pack<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, Error> {
-    rmp_serde::to_vec_named(value).map_err(|error| encoding(&error))
+fn to_msgpack<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, Error> {
+    rmp_serde::to_vec_named(value).map_err(|error| encoding_error(&error))
 }
 
-fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    rmp_serde::from_slice(bytes).map_err(|error| encoding(&error))
+fn from_msgpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    rmp_serde::from_slice(bytes).map_err(|error| encoding_error(&error))
 }
 
-fn encoding(error: &dyn std::fmt::Display) -> Error {
-    Error::Encoding { what: "partial", why: error.to_string() }
+fn encoding_error(error: &dyn std::fmt::Display) -> Error {
+    Error::Encoding { subject: "partial", reason: error.to_string() }
 }
 
 impl From<CodecError> for Error {
     fn from(error: CodecError) -> Self {
-        encoding(&error)
+        encoding_error(&error)
     }
 }
 

@@ -17,7 +17,7 @@ pub struct TraceById {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SearchQuery {
     /// The conditions, which a single span must all satisfy.
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<SpanCondition>,
     /// Earliest span start time, in nanoseconds.
     pub start_ns: u64,
     /// Latest span start time, in nanoseconds.
@@ -32,7 +32,7 @@ pub struct SearchQuery {
     pub spans_per_trace: u32,
     /// Fields to return for matching spans, in addition to those in the conditions.
     #[serde(default)]
-    pub select: Vec<Field>,
+    pub select: Vec<SpanField>,
 }
 
 /// A TraceQL search.
@@ -83,7 +83,7 @@ pub struct TraceqlValues {
 /// The intrinsic field or attribute that a condition tests.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Field {
+pub enum SpanField {
     /// The span's name.
     Name,
     /// The span's duration, in nanoseconds.
@@ -139,7 +139,7 @@ pub enum Field {
 /// The comparison operator of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Comparison {
+pub enum ComparisonOp {
     /// `=`
     Equal,
     /// `!=`
@@ -165,7 +165,7 @@ pub enum Comparison {
 /// The value that a condition compares a field with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Operand {
+pub enum ConditionValue {
     /// A string, which is also used for statuses and span kinds.
     Text(String),
     /// An integer; nanoseconds for durations.
@@ -180,24 +180,25 @@ pub enum Operand {
 
 /// One condition on a span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Condition {
+pub struct SpanCondition {
     /// The field to test.
-    pub field: Field,
+    pub field: SpanField,
     /// The comparison operator.
-    pub op: Comparison,
+    pub op: ComparisonOp,
     /// The value to compare with.
-    pub value: Operand,
+    pub value: ConditionValue,
     /// Whether strings match by case-insensitive substring. Numbers and booleans always match exactly. Older
     /// data nodes ignore this field and match strings exactly.
     #[serde(default)]
-    pub is_part: bool,
+    #[serde(rename = "is_part")]
+    pub is_substring: bool,
 }
 
-impl Condition {
+impl SpanCondition {
     /// Creates a condition without substring matching.
     #[must_use]
-    pub fn new(field: Field, op: Comparison, value: Operand) -> Self {
-        Self { field, op, value, is_part: false }
+    pub fn new(field: SpanField, op: ComparisonOp, value: ConditionValue) -> Self {
+        Self { field, op, value, is_substring: false }
     }
 }
 
@@ -260,7 +261,7 @@ pub struct MatchedSpan {
 
 /// An operation of a service, for the Jaeger API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Operation {
+pub struct ServiceOperation {
     /// `service.name`.
     pub service: String,
     /// The span's name.

@@ -7,11 +7,11 @@ use axum::http::{HeaderName, HeaderValue, Method, header};
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
 /// How long a browser may cache a preflight response. Browsers also apply their own limits.
-const MAX_AGE: Duration = Duration::from_secs(7200);
+const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(7200);
 
 /// A CORS policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Cors<'a> {
+pub struct CorsPolicy<'a> {
     /// The allowed origins, such as `https://app.example`. `*` matches any substring, so a lone `*` allows
     /// every origin. An empty list allows none.
     pub origins: &'a [String],
@@ -19,7 +19,7 @@ pub struct Cors<'a> {
     pub credentials: bool,
 }
 
-impl Cors<'_> {
+impl CorsPolicy<'_> {
     /// The layer's `Vary` header, for responses that bypass the layer. Caches need it, because a cross-origin
     /// request would get a different response.
     pub const VARY: HeaderValue =
@@ -29,24 +29,25 @@ impl Cors<'_> {
     ///
     /// # Errors
     /// A message that names the invalid origin.
-    pub fn check(&self) -> Result<(), String> {
-        let is_one = |origin: &str| {
-            let is_part_of_scheme = |c: char| c.is_ascii_alphanumeric() || "+-.*".contains(c);
-            let is_whole = origin.split_once("://").is_some_and(|(scheme, host)| {
-                scheme.chars().all(is_part_of_scheme) && !host.is_empty() && !host.contains(['/', '"', ' '])
+    pub fn validate(&self) -> Result<(), String> {
+        let is_valid = |origin: &str| {
+            let is_scheme_char = |c: char| c.is_ascii_alphanumeric() || "+-.*".contains(c);
+            let has_scheme_and_host = origin.split_once("://").is_some_and(|(scheme, host)| {
+                scheme.chars().all(is_scheme_char) && !host.is_empty() && !host.contains(['/', '"', ' '])
             });
-            origin == "*" || is_whole && HeaderValue::from_str(origin).is_ok()
+            origin == "*" || has_scheme_and_host && HeaderValue::from_str(origin).is_ok()
         };
-        match self.origins.iter().find(|origin| !is_one(origin)) {
-            Some(wrong) => {
-                Err(format!("cors_origins has {wrong:?}: give origins as https://app.example, or *"))
-            }
+        match self.origins.iter().find(|origin| !is_valid(origin)) {
+            Some(invalid) => Err(format!(
+                "invalid origin {invalid:?} in cors_origins; expected an origin such as \
+                     https://app.example, or *"
+            )),
             None => Ok(()),
         }
     }
 
     /// Applies the policy to `router`. Returns it unchanged if no origin is allowed.
-    pub fn on(&self, router: Router) -> Router {
+    pub fn apply(&self, router: Router) -> Router {
         match self.layer() {
             Some(layer) => router.layer(layer),
             None => router,
@@ -62,7 +63,7 @@ impl Cors<'_> {
         let origins = self.origins.to_vec();
         let allowed = move |origin: &HeaderValue, _: &_| {
             let Ok(origin) = origin.to_str() else { return false };
-            origins.iter().any(|pattern| matches(pattern, origin))
+            origins.iter().any(|pattern| matches_wildcard(pattern, origin))
         };
         let exposed = [
             header::DATE,
@@ -76,13 +77,13 @@ impl Cors<'_> {
             .allow_headers(AllowHeaders::mirror_request())
             .expose_headers(exposed)
             .allow_credentials(self.credentials)
-            .max_age(MAX_AGE);
+            .max_age(PREFLIGHT_MAX_AGE);
         Some(layer)
     }
 }
 
 /// Matches `text` against a pattern in which `*` is a wildcard. Schemes and hosts are case-insensitive.
-fn matches(pattern: &str, text: &str) -> bool {
+fn matches_wildcard(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
     let mut parts = pattern.split('*');
     let Some(mut rest) = text.strip_prefix(parts.next().unwrap_or_default()) else { return false };
@@ -95,7 +96,7 @@ fn matches(pattern: &str, text: &str) -> bool {
             return rest.ends_with(part);
         }
         match rest.find(part) {
-            Some(at) => rest = &rest[at + part.len()..],
+            Some(offset) => rest = &rest[offset + part.len()..],
             None => return false,
         }
     }
@@ -112,54 +113,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_are_compared_whole() {
-        let holds = |pattern, text| assert!(matches(pattern, text), "{pattern} {text}");
-        let fails = |pattern, text| assert!(!matches(pattern, text), "{pattern} {text}");
-        holds("*", "http://a.example");
-        holds("https://A.example", "https://a.example");
-        holds("https://*.example", "https://a.b.example");
-        holds("http*://*.example:*", "https://a.example:80");
-        fails("https://a.example", "https://a.example.evil");
-        fails("https://*.example", "https://a.example.evil");
-        fails("https://a.example*b", "https://a.exampl");
+    fn pattern_must_match_entire_origin() {
+        let assert_match = |pattern, text| assert!(matches_wildcard(pattern, text), "{pattern} {text}");
+        let assert_no_match = |pattern, text| assert!(!matches_wildcard(pattern, text), "{pattern} {text}");
+        assert_match("*", "http://a.example");
+        assert_match("https://A.example", "https://a.example");
+        assert_match("https://*.example", "https://a.b.example");
+        assert_match("http*://*.example:*", "https://a.example:80");
+        assert_no_match("https://a.example", "https://a.example.evil");
+        assert_no_match("https://*.example", "https://a.example.evil");
+        assert_no_match("https://a.example*b", "https://a.exampl");
     }
 
-    async fn ask(origins: &[&str], method: Method, origin: &str) -> (StatusCode, HeaderMap) {
+    async fn send_request(origins: &[&str], method: Method, origin: &str) -> (StatusCode, HeaderMap) {
         let origins: Vec<String> = origins.iter().map(|origin| (*origin).to_owned()).collect();
-        let cors = Cors { origins: &origins, credentials: true };
-        cors.check().unwrap();
-        let router = cors.on(Router::new().route("/", post(async || "taken")));
+        let cors = CorsPolicy { origins: &origins, credentials: true };
+        cors.validate().unwrap();
+        let router = cors.apply(Router::new().route("/", post(async || "taken")));
         let request = Request::builder().method(method).uri("/").header("origin", origin);
         let request = request
             .header("access-control-request-method", "POST")
             .header("access-control-request-headers", "x-scope-orgid");
-        let answer = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
-        (answer.status(), answer.headers().clone())
+        let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        (response.status(), response.headers().clone())
     }
 
     #[tokio::test]
-    async fn only_named_origins_may_read() {
+    async fn allows_only_configured_origins() {
         for method in [Method::OPTIONS, Method::POST] {
-            let (status, headers) = ask(&["http://a.example"], method.clone(), "http://a.example").await;
+            let (status, headers) =
+                send_request(&["http://a.example"], method.clone(), "http://a.example").await;
             assert_eq!(status, StatusCode::OK);
             assert_eq!(&headers["access-control-allow-origin"], "http://a.example");
-            let (_, headers) = ask(&["http://a.example"], method.clone(), "http://b.example").await;
+            let (_, headers) = send_request(&["http://a.example"], method.clone(), "http://b.example").await;
             assert_eq!(headers.get("access-control-allow-origin"), None);
-            let (status, headers) = ask(&[], method.clone(), "http://a.example").await;
+            let (status, headers) = send_request(&[], method.clone(), "http://a.example").await;
             assert_eq!(headers.get("access-control-allow-origin"), None);
             assert_eq!(status == StatusCode::METHOD_NOT_ALLOWED, method == Method::OPTIONS);
         }
-        let (_, headers) = ask(&["*"], Method::OPTIONS, "http://a.example").await;
+        let (_, headers) = send_request(&["*"], Method::OPTIONS, "http://a.example").await;
         assert_eq!(&headers["access-control-allow-headers"], "x-scope-orgid");
-        assert_eq!(headers["vary"], Cors::VARY);
+        assert_eq!(headers["vary"], CorsPolicy::VARY);
     }
 
     #[test]
-    fn what_is_no_origin_is_named() {
-        for wrong in ["a.example", "http://a.example/", "http://", "", r#"["http://a.example"]"#] {
-            let origins = [wrong.to_owned()];
-            let error = Cors { origins: &origins, credentials: false }.check().unwrap_err();
-            assert!(error.contains(&format!("{wrong:?}")), "{error}");
+    fn error_names_invalid_origin() {
+        for invalid in ["a.example", "http://a.example/", "http://", "", r#"["http://a.example"]"#] {
+            let origins = [invalid.to_owned()];
+            let error = CorsPolicy { origins: &origins, credentials: false }.validate().unwrap_err();
+            assert!(error.contains(&format!("{invalid:?}")), "{error}");
         }
     }
 }

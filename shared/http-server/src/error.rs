@@ -4,17 +4,17 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// A setting is invalid, so a restart with the same settings fails again.
-    Setting,
+    InvalidConfig,
     /// The operating system reported an error.
-    Machine,
+    Io,
 }
 
 /// A failure to listen or serve. The message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A listen address that is not `HOST:PORT` or does not resolve.
-    #[error("{flag} {address}: {reason}; give it as HOST:PORT, for instance 127.0.0.1:7300")]
-    Address {
+    #[error("{flag} {address}: {reason}; expected HOST:PORT, for example 127.0.0.1:7300")]
+    InvalidAddress {
         /// The flag that specified the address.
         flag: &'static str,
         /// The address as given.
@@ -24,10 +24,10 @@ pub enum Error {
     },
     /// Another process is listening on the port.
     #[error(
-        "cannot listen on {address}: the port is taken by another process; stop that process (perhaps another tricord) \
-         or choose another port with {flag} HOST:PORT"
+        "cannot listen on {address}: the port is in use by another process; stop that process (possibly \
+         another tricord) or choose another port with {flag} HOST:PORT"
     )]
-    PortTaken {
+    AddressInUse {
         /// The flag that specified the address.
         flag: &'static str,
         /// The address as given.
@@ -53,8 +53,8 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Address { .. } | Self::PortTaken { .. } => ErrorKind::Setting,
-            Self::Listen { .. } | Self::Serve(_) => ErrorKind::Machine,
+            Self::InvalidAddress { .. } | Self::AddressInUse { .. } => ErrorKind::InvalidConfig,
+            Self::Listen { .. } | Self::Serve(_) => ErrorKind::Io,
         }
     }
 }

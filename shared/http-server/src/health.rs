@@ -11,28 +11,28 @@ use parking_lot::RwLock;
 use serde_json::{Map, Value, json};
 use tricord_runtime::Metrics;
 
-type Check = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+type ReadinessCheck = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 /// The readiness checks of a process, shared by clones.
 #[derive(Clone, Default)]
-pub struct Health(Arc<RwLock<Vec<(String, Check)>>>);
+pub struct HealthChecks(Arc<RwLock<Vec<(String, ReadinessCheck)>>>);
 
 /// The results of all readiness checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Readiness {
+pub struct ReadinessReport {
     /// The name of each check, with the reason why it fails or `None` if it passes.
     pub checks: Vec<(String, Option<String>)>,
 }
 
-impl Readiness {
+impl ReadinessReport {
     /// Returns whether every check passes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.checks.iter().all(|(_, waits_for)| waits_for.is_none())
+        self.checks.iter().all(|(_, failure)| failure.is_none())
     }
 }
 
-impl Health {
+impl HealthChecks {
     /// Creates an instance without checks, which is ready immediately.
     #[must_use]
     pub fn new() -> Self {
@@ -41,7 +41,7 @@ impl Health {
 
     /// Adds a check. It runs on every probe, so it must be fast. Its error describes what the process is
     /// waiting for.
-    pub fn check(
+    pub fn add_check(
         &self,
         name: impl Into<String>,
         check: impl Fn() -> Result<(), String> + Send + Sync + 'static,
@@ -51,9 +51,9 @@ impl Health {
 
     /// Runs all checks.
     #[must_use]
-    pub fn readiness(&self) -> Readiness {
+    pub fn readiness(&self) -> ReadinessReport {
         let checks = self.0.read();
-        Readiness { checks: checks.iter().map(|(name, check)| (name.clone(), check().err())).collect() }
+        ReadinessReport { checks: checks.iter().map(|(name, check)| (name.clone(), check().err())).collect() }
     }
 
     /// Returns the router for `/health/live`, `/health/ready` and `/metrics`. If a check fails,
@@ -62,36 +62,36 @@ impl Health {
         let (health, metrics) = (self.clone(), metrics.clone());
         Router::new()
             .route("/health/live", get(async || "live\n"))
-            .route("/health/ready", get(async move || ready(&health.readiness())))
-            .route("/metrics", get(async move |headers: HeaderMap| exposition(&metrics, &headers)))
+            .route("/health/ready", get(async move || readiness_response(&health.readiness())))
+            .route("/metrics", get(async move |headers: HeaderMap| metrics_response(&metrics, &headers)))
     }
 }
 
-fn ready(readiness: &Readiness) -> Response {
+fn readiness_response(readiness: &ReadinessReport) -> Response {
     let is_ready = readiness.is_ready();
     let checks: Map<String, Value> = readiness
         .checks
         .iter()
-        .map(|(name, waits_for)| (name.clone(), json!(waits_for.as_deref().unwrap_or("ok"))))
+        .map(|(name, failure)| (name.clone(), json!(failure.as_deref().unwrap_or("ok"))))
         .collect();
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, axum::Json(json!({ "ready": is_ready, "checks": checks }))).into_response()
 }
 
 /// Responds with OpenMetrics if the client accepts it, and with the Prometheus text format otherwise.
-fn exposition(metrics: &Metrics, headers: &HeaderMap) -> Response {
+fn metrics_response(metrics: &Metrics, headers: &HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let (content_type, text) = if accepted.contains("application/openmetrics-text") {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics.encode())
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", classic(&metrics.encode()))
+        ("text/plain; version=0.0.4; charset=utf-8", to_prometheus_text(&metrics.encode()))
     };
     ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
 /// Converts OpenMetrics to the Prometheus text format, which has fewer types and whose metadata uses the
 /// sample names.
-fn classic(text: &str) -> String {
+fn to_prometheus_text(text: &str) -> String {
     let mut suffixes = HashMap::new();
     for line in text.lines() {
         let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) else {
@@ -134,16 +134,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn names_what_is_not_ready() {
-        let health = Health::new();
+    async fn readiness_response_names_failing_check() {
+        let health = HealthChecks::new();
         let joined = Arc::new(AtomicBool::new(false));
-        let seen = joined.clone();
-        health.check("shards", move || match seen.load(Ordering::SeqCst) {
+        let is_joined = joined.clone();
+        health.add_check("shards", move || match is_joined.load(Ordering::SeqCst) {
             true => Ok(()),
             false => Err("3 of 64 shards are not in sync".to_owned()),
         });
         let router = health.router(&Metrics::new());
-        let ask = async || {
+        let probe = async || {
             let request = axum::http::Request::get("/health/ready").body(axum::body::Body::empty()).unwrap();
             let response = router.clone().oneshot(request).await.unwrap();
             let status = response.status();
@@ -152,19 +152,19 @@ mod tests {
                 String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap(),
             )
         };
-        let (status, body) = ask().await;
+        let (status, body) = probe().await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         assert!(body.contains(r#""shards":"3 of 64 shards are not in sync""#), "{body}");
         joined.store(true, Ordering::SeqCst);
-        assert_eq!(ask().await.0, StatusCode::OK);
+        assert_eq!(probe().await.0, StatusCode::OK);
     }
 
     #[test]
-    fn speaks_the_older_format_too() {
+    fn converts_openmetrics_to_prometheus_text() {
         let text = "# HELP a What a is.\n# TYPE a counter\na_total 1\n# TYPE b info\nb_info{x=\"y\"} 1\n# TYPE c gauge\n\
                     # UNIT c bytes\nc 2\n# EOF\n";
-        let want = "# HELP a_total What a is.\n# TYPE a_total counter\na_total 1\n# TYPE b_info gauge\n\
+        let expected = "# HELP a_total What a is.\n# TYPE a_total counter\na_total 1\n# TYPE b_info gauge\n\
                     b_info{x=\"y\"} 1\n# TYPE c gauge\nc 2\n";
-        assert_eq!(classic(text), want);
+        assert_eq!(to_prometheus_text(text), expected);
     }
 }

@@ -27,13 +27,13 @@ struct RouteLabels {
     code: u16,
 }
 
-type Latencies = Family<RouteLabels, Histogram, fn() -> Histogram>;
+type LatencyHistograms = Family<RouteLabels, Histogram, fn() -> Histogram>;
 
 /// Wraps a router so that each request creates a span (continuing the caller's `traceparent`) and is counted
 /// by method, route and status in `tricord_http_request_duration_seconds`.
-pub fn traced(router: Router, metrics: &Metrics) -> Router {
-    let help = "How long HTTP requests took until their answer began";
-    let latencies: Latencies =
+pub fn instrument_router(router: Router, metrics: &Metrics) -> Router {
+    let help = "HTTP request latency, measured until the response starts";
+    let latencies: LatencyHistograms =
         metrics.family_with("tricord_http_request_duration_seconds", help, latency_histogram);
     router.layer(layer_fn(move |route| InstrumentedRoute { route, latencies: latencies.clone() }))
 }
@@ -76,7 +76,7 @@ fn request_span(request: &Request) -> (Span, &'static str, String) {
 #[derive(Clone)]
 struct InstrumentedRoute {
     route: Route,
-    latencies: Latencies,
+    latencies: LatencyHistograms,
 }
 
 impl Service<Request> for InstrumentedRoute {
@@ -91,9 +91,9 @@ impl Service<Request> for InstrumentedRoute {
     fn call(&mut self, request: Request) -> Self::Future {
         let (span, method, route) = request_span(&request);
         let (start, latencies) = (Instant::now(), self.latencies.clone());
-        let answer = self.route.call(request).instrument(span.clone());
+        let pending_response = self.route.call(request).instrument(span.clone());
         Box::pin(async move {
-            let response = answer.await?;
+            let response = pending_response.await?;
             let status = response.status();
             // Nothing is logged after this point, so only self-monitoring traces need these fields.
             if is_collecting_spans() {
@@ -120,7 +120,7 @@ mod tests {
     #[tokio::test]
     async fn counts_by_route_and_status() {
         let metrics = Metrics::new();
-        let router = traced(Router::new().route("/items/{id}", get(async || "item")), &metrics);
+        let router = instrument_router(Router::new().route("/items/{id}", get(async || "item")), &metrics);
         for path in ["/items/1", "/items/2", "/nowhere"] {
             let request = Request::get(path).body(Body::empty()).unwrap();
             router.clone().oneshot(request).await.unwrap();

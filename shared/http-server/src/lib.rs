@@ -17,11 +17,11 @@ mod request_line;
 mod server;
 mod write_timeout;
 
-pub use cors::Cors;
+pub use cors::CorsPolicy;
 pub use error::{Error, ErrorKind};
-pub use health::{Health, Readiness};
-pub use instrument::traced;
+pub use health::{HealthChecks, ReadinessReport};
+pub use instrument::instrument_router;
 pub use server::{
-    ServerLimits, bind, grpc_only, grpc_unimplemented, is_grpc, panic_text, serve_changing, serve_grpc,
-    serve_http, serve_with,
+    ServerLimits, bind, grpc_only_response, grpc_unimplemented_response, is_grpc, panic_message, serve_grpc,
+    serve_http, serve_with_dynamic_routes, serve_with_limits,
 };

@@ -25,7 +25,8 @@ const MAX_HEADERS: usize = 100;
 /// Headers after which `Content-Length` does not determine where the next request starts.
 const FRAMING_HEADERS: [&str; 3] = ["transfer-encoding", "upgrade", "expect"];
 
-const SPACE_ERROR: &str = "the URL has a space: write it as %20, for instance with curl --data-urlencode";
+const SPACE_ERROR: &str =
+    "the URL contains a space; encode it as %20, for example with curl --data-urlencode";
 
 /// A connection whose request targets are escaped for hyper.
 pub(crate) struct RequestLineFilter<S> {
@@ -64,7 +65,7 @@ impl ParserState {
 
 /// The result of parsing input that starts with a request head.
 #[derive(Debug, PartialEq, Eq)]
-enum Head {
+enum ParsedHead {
     Partial,
     Unchanged(ParserState),
     /// The whole input, with the target escaped.
@@ -72,8 +73,8 @@ enum Head {
     SpaceInTarget,
 }
 
-fn parse_head(input: &[u8]) -> Head {
-    let passthrough = Head::Unchanged(ParserState::Passthrough);
+fn parse_head(input: &[u8]) -> ParsedHead {
+    let passthrough = ParsedHead::Unchanged(ParserState::Passthrough);
     // "PRI " starts the HTTP/2 preface.
     if input.starts_with(b"PRI ") || !input.first().is_some_and(u8::is_ascii_uppercase) {
         return passthrough;
@@ -83,7 +84,7 @@ fn parse_head(input: &[u8]) -> Head {
     let rest = &input[line.len()..];
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let next = match httparse::parse_headers(rest, &mut headers) {
-        Ok(Status::Partial) if input.len() <= MAX_HEAD_BYTES => return Head::Partial,
+        Ok(Status::Partial) if input.len() <= MAX_HEAD_BYTES => return ParsedHead::Partial,
         Ok(Status::Partial) => return passthrough,
         Ok(Status::Complete((size, headers))) => match body_length(headers) {
             Some(length) if !line.starts_with(b"CONNECT ") => {
@@ -93,17 +94,17 @@ fn parse_head(input: &[u8]) -> Head {
         },
         Err(_) => ParserState::Passthrough,
     };
-    let mut spaces = (0..line.len()).filter(|at| line[*at] == b' ');
+    let mut spaces = (0..line.len()).filter(|offset| line[*offset] == b' ');
     let (Some(first), Some(last)) = (spaces.next(), spaces.next_back()) else { return passthrough };
     if !line[last..].starts_with(b" HTTP/1.") {
         return passthrough;
     }
     if spaces.next().is_some() {
-        return Head::SpaceInTarget;
+        return ParsedHead::SpaceInTarget;
     }
     match escape_target(&line[first + 1..last]) {
-        Some(target) => Head::Escaped([&input[..=first], &target[..], &input[last..]].concat(), next),
-        None => Head::Unchanged(next),
+        Some(target) => ParsedHead::Escaped([&input[..=first], &target[..], &input[last..]].concat(), next),
+        None => ParsedHead::Unchanged(next),
     }
 }
 
@@ -137,7 +138,7 @@ fn body_length(headers: &[Header<'_>]) -> Option<u64> {
     Some(length.unwrap_or(0))
 }
 
-fn space_rejection() -> Bytes {
+fn space_error_response() -> Bytes {
     let body = format!(r#"{{"status":"error","errorType":"bad_data","error":"{SPACE_ERROR}"}}"#);
     let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into()
@@ -169,16 +170,16 @@ impl<S> RequestLineFilter<S> {
             input = Cow::Owned(std::mem::take(&mut self.partial));
         }
         match parse_head(&input) {
-            Head::Partial if !bytes.is_empty() => {
+            ParsedHead::Partial if !bytes.is_empty() => {
                 self.partial = input.into_owned();
                 return false;
             }
             // At the end of the stream, hyper reports the truncated head.
-            Head::Partial => self.state = ParserState::Passthrough,
-            Head::Unchanged(next) => self.state = next,
-            Head::Escaped(escaped, next) => (input, self.state) = (Cow::Owned(escaped), next),
-            Head::SpaceInTarget => {
-                (self.rejection, self.state) = (Some(space_rejection()), ParserState::Passthrough);
+            ParsedHead::Partial => self.state = ParserState::Passthrough,
+            ParsedHead::Unchanged(next) => self.state = next,
+            ParsedHead::Escaped(escaped, next) => (input, self.state) = (Cow::Owned(escaped), next),
+            ParsedHead::SpaceInTarget => {
+                (self.rejection, self.state) = (Some(space_error_response()), ParserState::Passthrough);
             }
         }
         let Cow::Owned(output) = input else { return true };
@@ -191,19 +192,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestLineFilter<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let start = into.filled().len();
+        let start = buffer.filled().len();
         while this.output.is_empty() {
-            ready!(Pin::new(&mut this.stream).poll_read(context, into))?;
-            if this.filter(&into.filled()[start..]) {
+            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            if this.filter(&buffer.filled()[start..]) {
                 return Poll::Ready(Ok(()));
             }
-            into.set_filled(start);
+            buffer.set_filled(start);
         }
-        let size = this.output.len().min(into.remaining());
-        into.put_slice(&this.output.split_to(size));
+        let size = this.output.len().min(buffer.remaining());
+        buffer.put_slice(&this.output.split_to(size));
         Poll::Ready(Ok(()))
     }
 }

@@ -20,18 +20,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tricord_auth::{Authenticator, Roles};
+use tricord_auth::{Authenticator, PeerRoles};
 use tricord_runtime::{LogLimiter, Shutdown};
 
 use crate::error::Error;
 use crate::request_line::RequestLineFilter;
 use crate::write_timeout::WriteTimeoutStream;
-use idle_timeout::{IdleTracker, Socket, TimeoutKind};
-pub use service::panic_text;
-use service::{ConnectionService, Routes, fixed};
+use idle_timeout::{IdleTracker, TimeoutKind, TrackedSocket};
+pub use service::panic_message;
+use service::{ConnectionService, RouterProvider, fixed_routes};
 use tls_accept::MaybeTlsStream;
 
-pub use wrong_protocol::{grpc_only, grpc_unimplemented, is_grpc};
+pub use wrong_protocol::{grpc_only_response, grpc_unimplemented_response, is_grpc};
 
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::server";
@@ -41,7 +41,7 @@ const LOG_TARGET: &str = "tricord_runtime::server";
 pub struct ServerLimits {
     /// The maximum number of open connections. Further connections wait in the kernel's queue. When at most
     /// an eighth of the slots are free, connections that have been idle for `header_timeout` are closed.
-    pub connections: usize,
+    pub max_connections: usize,
     /// The timeout for receiving a request head, measured from its first byte.
     pub header_timeout: Duration,
     /// The idle timeout between HTTP/1 requests. It is long enough that the client closes the connection
@@ -54,7 +54,7 @@ pub struct ServerLimits {
     /// How long requests in flight may run after a shutdown before they are aborted.
     pub drain_timeout: Duration,
     /// The maximum number of concurrent streams on one HTTP/2 connection.
-    pub streams: u32,
+    pub max_streams: u32,
     /// Whether the listener serves gRPC, which requires HTTP/2.
     pub is_grpc: bool,
 }
@@ -62,14 +62,14 @@ pub struct ServerLimits {
 impl Default for ServerLimits {
     fn default() -> Self {
         Self {
-            connections: 10_000,
+            max_connections: 10_000,
             header_timeout: Duration::from_secs(10),
             // Exceeds the longest idle timeout of load balancers, which is 10 minutes.
             idle_timeout: Duration::from_secs(660),
             body_timeout: Duration::from_secs(120),
             write_timeout: Duration::from_secs(120),
             drain_timeout: Duration::from_secs(20),
-            streams: 1024,
+            max_streams: 1024,
             is_grpc: false,
         }
     }
@@ -80,20 +80,20 @@ impl Default for ServerLimits {
 /// # Errors
 /// If the address cannot be parsed, resolved or bound.
 pub async fn bind(address: &str, flag: &'static str) -> Result<TcpListener, Error> {
-    let refused = |source: io::Error| match source.kind() {
-        io::ErrorKind::AddrInUse => Error::PortTaken { flag, address: address.to_owned() },
+    let to_bind_error = |source: io::Error| match source.kind() {
+        io::ErrorKind::AddrInUse => Error::AddressInUse { flag, address: address.to_owned() },
         io::ErrorKind::InvalidInput => {
-            Error::Address { flag, address: address.to_owned(), reason: source.to_string() }
+            Error::InvalidAddress { flag, address: address.to_owned(), reason: source.to_string() }
         }
         _ => Error::Listen { flag, address: address.to_owned(), source },
     };
-    let resolved = tokio::net::lookup_host(address).await.map_err(|error| Error::Address {
+    let resolved = tokio::net::lookup_host(address).await.map_err(|error| Error::InvalidAddress {
         flag,
         address: address.to_owned(),
         reason: error.to_string(),
     })?;
     let resolved = resolved.collect::<Vec<_>>();
-    TcpListener::bind(resolved.as_slice()).await.map_err(refused)
+    TcpListener::bind(resolved.as_slice()).await.map_err(to_bind_error)
 }
 
 /// Serves a router with the default limits until shutdown, then drains.
@@ -104,9 +104,9 @@ pub async fn serve_http(
     listener: TcpListener,
     router: Router,
     shutdown: Shutdown,
-    web: Authenticator,
+    authenticator: Authenticator,
 ) -> Result<(), Error> {
-    serve_with(listener, router, shutdown, ServerLimits::default(), web).await
+    serve_with_limits(listener, router, shutdown, ServerLimits::default(), authenticator).await
 }
 
 /// Like [`serve_http`], but calls `routes` for each request. The returned router should already have its
@@ -114,13 +114,13 @@ pub async fn serve_http(
 ///
 /// # Errors
 /// If the listener fails.
-pub async fn serve_changing(
+pub async fn serve_with_dynamic_routes(
     listener: TcpListener,
     routes: impl Fn() -> Router + Send + Sync + 'static,
     shutdown: Shutdown,
-    web: Authenticator,
+    authenticator: Authenticator,
 ) -> Result<(), Error> {
-    serve_routes(listener, Arc::new(routes), shutdown, ServerLimits::default(), web).await
+    serve_routes(listener, Arc::new(routes), shutdown, ServerLimits::default(), authenticator).await
 }
 
 /// Serves tonic services with the default limits until shutdown, then drains.
@@ -131,49 +131,54 @@ pub async fn serve_grpc(
     listener: TcpListener,
     routes: tonic::service::Routes,
     shutdown: Shutdown,
-    web: Authenticator,
+    authenticator: Authenticator,
 ) -> Result<(), Error> {
-    let router = routes.into_axum_router().fallback(wrong_protocol::no_service);
+    let router = routes.into_axum_router().fallback(wrong_protocol::handle_unknown_path);
     // Streams that watch the shard map never end, so a shutdown must not wait for them.
     let limits =
         ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..ServerLimits::default() };
-    serve_with(listener, router, shutdown, limits, web).await
+    serve_with_limits(listener, router, shutdown, limits, authenticator).await
 }
 
 /// Serves a router with the given limits until shutdown, then drains. `authenticator` checks every request.
 ///
 /// # Errors
 /// If the listener fails.
-pub async fn serve_with(
+pub async fn serve_with_limits(
     listener: TcpListener,
     router: Router,
     shutdown: Shutdown,
     limits: ServerLimits,
-    web: Authenticator,
+    authenticator: Authenticator,
 ) -> Result<(), Error> {
-    serve_routes(listener, fixed(router), shutdown, limits, web).await
+    serve_routes(listener, fixed_routes(router), shutdown, limits, authenticator).await
 }
 
 async fn serve_routes(
     listener: TcpListener,
-    routes: Routes,
+    routes: RouterProvider,
     shutdown: Shutdown,
     limits: ServerLimits,
-    web: Authenticator,
+    authenticator: Authenticator,
 ) -> Result<(), Error> {
-    let answering = ConnectionService { routes, web: web.clone(), is_grpc: limits.is_grpc, roles: None };
+    let service = ConnectionService {
+        routes,
+        authenticator: authenticator.clone(),
+        is_grpc: limits.is_grpc,
+        roles: None,
+    };
     let builder = Arc::new(connection_builder(limits));
-    let room = Arc::new(Semaphore::new(limits.connections));
+    let connection_slots = Arc::new(Semaphore::new(limits.max_connections));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             () = shutdown.cancelled() => break,
-            accepted = accept(&listener, &room) => accepted,
+            accepted = accept(&listener, &connection_slots) => accepted,
             Some(_) = connections.join_next() => continue,
         };
         let (stream, permit) = match accepted {
             Ok(accepted) => accepted,
-            Err(error) if is_passing(&error) => {
+            Err(error) if is_transient(&error) => {
                 // The usual cause is running out of file descriptors. Wait for connections to close instead
                 // of spinning.
                 tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection");
@@ -182,27 +187,30 @@ async fn serve_routes(
             }
             Err(error) => return Err(error.into()),
         };
-        let served = ListenerState {
-            answering: answering.clone(),
+        let state = ListenerState {
+            service: service.clone(),
             builder: Arc::clone(&builder),
-            room: Arc::clone(&room),
+            connection_slots: Arc::clone(&connection_slots),
             limits,
             shutdown: shutdown.clone(),
         };
-        let (tls, takes_plain) = (web.tls(), web.takes_plain());
+        let (tls, allows_plaintext) = (authenticator.tls(), authenticator.accepts_plaintext());
         connections.spawn(async move {
             let _permit = permit;
             let Some(tls) = tls else {
-                return served
-                    .serve_connection(WriteTimeoutStream::new(stream, limits.write_timeout), speaks_tls)
+                return state
+                    .serve_connection(
+                        WriteTimeoutStream::new(stream, limits.write_timeout),
+                        log_unexpected_tls,
+                    )
                     .await;
             };
-            match tls_accept::begin(&tls, takes_plain, stream, limits).await {
+            match tls_accept::accept(&tls, allows_plaintext, stream, limits).await {
                 Some(MaybeTlsStream::Encrypted(stream)) => {
-                    let roles = Roles::from_certificates(stream.get_ref().1.peer_certificates());
-                    served.called_by(roles).serve_connection(*stream, || ()).await;
+                    let roles = PeerRoles::from_certificates(stream.get_ref().1.peer_certificates());
+                    state.with_roles(roles).serve_connection(*stream, || ()).await;
                 }
-                Some(MaybeTlsStream::Plain(stream)) => served.serve_connection(stream, || ()).await,
+                Some(MaybeTlsStream::Plain(stream)) => state.serve_connection(stream, || ()).await,
                 None => {}
             }
         });
@@ -213,7 +221,7 @@ async fn serve_routes(
         tracing::warn!(
             target: LOG_TARGET,
             connections = connections.len(),
-            "connections still busy after the drain time are cut"
+            "drain timeout expired; closing active connections"
         );
     }
     Ok(())
@@ -221,36 +229,36 @@ async fn serve_routes(
 
 /// The state that all connections of a listener share.
 struct ListenerState {
-    answering: ConnectionService,
+    service: ConnectionService,
     builder: Arc<auto::Builder<TokioExecutor>>,
-    room: Arc<Semaphore>,
+    connection_slots: Arc<Semaphore>,
     limits: ServerLimits,
     shutdown: Shutdown,
 }
 
 impl ListenerState {
     /// Attaches the peer's roles to the requests of this connection.
-    fn called_by(self, roles: Option<Roles>) -> Self {
-        Self { answering: ConnectionService { roles, ..self.answering }, ..self }
+    fn with_roles(self, roles: Option<PeerRoles>) -> Self {
+        Self { service: ConnectionService { roles, ..self.service }, ..self }
     }
 
     /// Serves a connection until it ends.
-    async fn serve_connection<S>(self, stream: S, speaks_tls: fn())
+    async fn serve_connection<S>(self, stream: S, on_tls_handshake: fn())
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { answering, builder, room, limits, shutdown } = self;
-        let waiting = IdleTracker::new(speaks_tls);
-        let socket = TokioIo::new(RequestLineFilter::new(Socket { stream, waiting: waiting.clone() }));
-        let connection =
-            builder.serve_connection_with_upgrades(socket, waiting.observe(answering, limits.body_timeout));
+        let Self { service, builder, connection_slots, limits, shutdown } = self;
+        let tracker = IdleTracker::new(on_tls_handshake);
+        let socket = TokioIo::new(RequestLineFilter::new(TrackedSocket { stream, tracker: tracker.clone() }));
+        let connection = builder
+            .serve_connection_with_upgrades(socket, tracker.wrap_service(service, limits.body_timeout));
         tokio::pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => result,
-            overdue = waiting.too_long(&limits, || room.available_permits() <= limits.connections / 8) => match overdue {
+            expired = tracker.wait_for_timeout(&limits, || connection_slots.available_permits() <= limits.max_connections / 8) => match expired {
                 TimeoutKind::Head => return tracing::debug!(
                     target: LOG_TARGET,
-                    "a request's head did not end: its connection is closed"
+                    "timed out reading the request head; closing the connection"
                 ),
                 TimeoutKind::Idle => {
                     // A graceful shutdown still serves a request that is just arriving.
@@ -277,10 +285,10 @@ fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(limits.streams)
+        .max_concurrent_streams(limits.max_streams)
         // A proxy that abandons a query cancels all of its requests together. By default, 20 resets in one
         // read close the connection and fail all other requests on it.
-        .max_pending_accept_reset_streams(limits.streams as usize)
+        .max_pending_accept_reset_streams(limits.max_streams as usize)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(8 << 20)
         .max_header_list_size(64 << 10)
@@ -291,37 +299,38 @@ fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
 
 /// The maximum number of unsent response bytes in the kernel.
 #[cfg(target_os = "linux")]
-const UNSENT_BYTES: u32 = 256 << 10;
+const MAX_UNSENT_BYTES: u32 = 256 << 10;
 
 async fn accept(
     listener: &TcpListener,
-    room: &Arc<Semaphore>,
+    connection_slots: &Arc<Semaphore>,
 ) -> io::Result<(TcpStream, tokio::sync::OwnedSemaphorePermit)> {
-    let permit = room.clone().acquire_owned().await.map_err(io::Error::other)?;
+    let permit = connection_slots.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (stream, _) = listener.accept().await?;
     // Small responses must not wait for an ACK. The connection is served even if the option cannot be set.
     let _ = stream.set_nodelay(true);
     // Keeps the data for a slow client in this process, where it is accounted for, instead of in kernel
     // memory.
     #[cfg(target_os = "linux")]
-    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
+    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
     Ok((stream, permit))
 }
 
 /// Logs that a client attempted TLS on a plaintext port. The client only sees an unintelligible response.
-fn speaks_tls() {
+fn log_unexpected_tls() {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {
         tracing::warn!(
             target: LOG_TARGET,
             others,
-            "a client speaks TLS to a port without it: give it http:// (an OpenTelemetry Collector `tls: {{insecure: true}}`)"
+            "received a TLS handshake on a plaintext port; configure the client with http:// \
+             (OpenTelemetry Collector: `tls: {{insecure: true}}`)"
         );
     }
 }
 
 /// Returns whether an accept error is transient: the client disconnected, or file descriptors ran out.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind as K;
     matches!(error.kind(), K::ConnectionAborted | K::ConnectionReset | K::Interrupted | K::WouldBlock)
         || matches!(error.raw_os_error(), Some(23 | 24 | 105 | 12))

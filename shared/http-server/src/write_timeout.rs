@@ -11,24 +11,24 @@ use tokio::time::{Sleep, sleep};
 /// A stream whose writes fail after making no progress for `timeout`.
 pub(crate) struct WriteTimeoutStream<S> {
     stream: S,
-    patience: Duration,
+    timeout: Duration,
     /// The timer that runs while a write is pending.
-    waiting: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> WriteTimeoutStream<S> {
-    pub(crate) fn new(stream: S, patience: Duration) -> Self {
-        Self { stream, patience, waiting: None }
+    pub(crate) fn new(stream: S, timeout: Duration) -> Self {
+        Self { stream, timeout, timer: None }
     }
 
-    fn watch<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if written.is_ready() {
-            self.waiting = None;
-            return written;
+    fn apply_timeout<T>(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if result.is_ready() {
+            self.timer = None;
+            return result;
         }
-        let patience = self.patience;
-        ready!(self.waiting.get_or_insert_with(|| Box::pin(sleep(patience))).as_mut().poll(cx));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the other side takes nothing any more")))
+        let timeout = self.timeout;
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(timeout))).as_mut().poll(cx));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "write timed out: the peer stopped reading")))
     }
 }
 
@@ -44,8 +44,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.watch(cx, written)
+        let result = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.apply_timeout(cx, result)
     }
 
     fn poll_write_vectored(
@@ -53,8 +53,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.watch(cx, written)
+        let result = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.apply_timeout(cx, result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -77,15 +77,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_takes_nothing_is_given_up() {
-        let (near, mut far) = duplex(16);
-        let mut near = WriteTimeoutStream::new(near, Duration::from_millis(50));
-        near.write_all(&[1; 16]).await.unwrap();
-        let error = near.write_all(&[2; 16]).await.unwrap_err();
+    async fn write_times_out_if_peer_stops_reading() {
+        let (local, mut peer) = duplex(16);
+        let mut local = WriteTimeoutStream::new(local, Duration::from_millis(50));
+        local.write_all(&[1; 16]).await.unwrap();
+        let error = local.write_all(&[2; 16]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         // Any progress restarts the timeout.
-        let mut taken = [0; 16];
-        far.read_exact(&mut taken).await.unwrap();
-        near.write_all(&[3; 16]).await.unwrap();
+        let mut received = [0; 16];
+        peer.read_exact(&mut received).await.unwrap();
+        local.write_all(&[3; 16]).await.unwrap();
     }
 }

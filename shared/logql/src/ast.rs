@@ -37,9 +37,9 @@ pub enum Stage {
     /// `decolorize`
     Decolorize,
     /// `drop a, b="x"`
-    Drop(Vec<LabelPick>),
+    Drop(Vec<LabelSelector>),
     /// `keep a, b="x"`
-    Keep(Vec<LabelPick>),
+    Keep(Vec<LabelSelector>),
 }
 
 /// A filter on the content of a log line.
@@ -155,12 +155,16 @@ pub enum LabelValue {
 
 /// An argument of `drop` or `keep`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LabelPick {
+pub enum LabelSelector {
     /// Selects the label regardless of its value.
     Name(String),
     /// Selects the label if its value matches.
     Matching(Matcher),
 }
+
+/// The former name of [`LabelSelector`].
+#[deprecated(note = "renamed to `LabelSelector`")]
+pub type LabelPick = LabelSelector;
 
 /// A metric expression.
 #[derive(Clone, Debug, PartialEq)]
@@ -320,12 +324,12 @@ pub struct Binary {
     /// Whether a comparison has the `bool` modifier, and returns 0 or 1 instead of filtering.
     pub return_bool: bool,
     /// The `on` or `ignoring` clause. `None` matches on all labels.
-    pub matching: Option<Matching>,
+    pub matching: Option<VectorMatching>,
 }
 
 /// Specifies how a binary operation pairs the series of its operands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Matching {
+pub struct VectorMatching {
     /// Whether the clause is `on` rather than `ignoring`.
     pub on: bool,
     /// The label names in the clause.
@@ -333,6 +337,10 @@ pub struct Matching {
     /// `group_left` or `group_right`, with the labels to copy from the "one" side.
     pub group: Option<(Side, Vec<String>)>,
 }
+
+/// The former name of [`VectorMatching`].
+#[deprecated(note = "renamed to `VectorMatching`")]
+pub type Matching = VectorMatching;
 
 /// The "many" side of a many-to-one match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Evaluates LogQL metric queries in two phases.
 //!
-//! First, each data node aggregates its lines into one [`Folded`] for each range aggregation in the query.
-//! The query engine then merges these partial results from all shards, which is exact, and evaluates the rest
-//! of the expression over them.
+//! First, each data node aggregates its lines into one [`PartialSeries`] for each range aggregation in the
+//! query. The query engine then merges these partial results from all shards, which is exact, and evaluates
+//! the rest of the expression over them.
 
 mod aggregate;
 mod binary;
@@ -19,17 +19,17 @@ mod windows;
 use crate::ast::{Grouping, RangeAggregation};
 
 pub use evaluate::evaluate;
-use evaluate::join_equal;
-pub use fold::{Folder, Place};
-pub use folded::Folded;
-pub use parts::parts;
+use evaluate::merge_equal_series;
+pub use fold::{RangeAggregator, SeriesIndex};
+pub use folded::PartialSeries;
+pub use parts::pushed_aggregations;
 
 /// Label names and values, sorted by name.
-type Labels = Vec<(String, String)>;
+type LabelPairs = Vec<(String, String)>;
 
 /// A range aggregation that is pushed down to the data nodes, with any grouping that they can apply early.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Part {
+pub struct PushedAggregation {
     /// The range aggregation.
     pub range: RangeAggregation,
     /// The grouping of the enclosing aggregation, if applying it early does not change the result. That is
@@ -37,12 +37,12 @@ pub struct Part {
     /// series that data nodes send.
     pub groups: Option<Grouping>,
     /// Whether to group lines only by the names of their stream labels. The resulting label values are empty.
-    pub by_names: bool,
+    pub label_names_only: bool,
 }
 
 /// A series in the result of a metric query.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Series {
+pub struct MetricSeries {
     /// The labels. Unlike Prometheus labels, they may have empty values.
     pub labels: Vec<(String, String)>,
     /// Timestamps in nanoseconds and their values, in ascending time order.
@@ -51,9 +51,9 @@ pub struct Series {
 
 /// The result of a metric query.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum MetricValue {
     /// Series, sorted by labels unless the query sorts them.
-    Series(Vec<Series>),
+    Series(Vec<MetricSeries>),
     /// A scalar, which is the same at every step.
     Scalar(f64),
 }

@@ -16,7 +16,7 @@ mod stage;
 use tricord_model::{MatchOp, Matcher, with_regex_budget};
 
 use crate::ast::Expr;
-use lexer::{Kind, Token};
+use lexer::{Token, TokenKind};
 
 /// Maximum length of a query, in bytes.
 pub(crate) const MAX_QUERY_BYTES: usize = 128 << 10;
@@ -35,7 +35,7 @@ pub struct ParseError(pub String);
 
 impl ParseError {
     /// Creates an error without a line and column.
-    fn anywhere(message: impl std::fmt::Display) -> Self {
+    fn without_position(message: impl std::fmt::Display) -> Self {
         Self(format!("parse error : {message}"))
     }
 }
@@ -46,16 +46,18 @@ impl ParseError {
 /// # Errors
 /// Returns a [`ParseError`] if the query is invalid or exceeds a limit.
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
-    within_budget(|| {
-        let (expr, regexes) = read(query)?;
-        check::check(&expr, regexes)?;
+    with_query_regex_budget(|| {
+        let (expr, regex_count) = parse_syntax(query)?;
+        check::validate_query(&expr, regex_count)?;
         Ok(expr)
     })
 }
 
 /// Runs `work` with one memory budget for all regular expressions that it compiles.
-pub(crate) fn within_budget<T>(work: impl FnOnce() -> Result<T, ParseError>) -> Result<T, ParseError> {
-    with_regex_budget(work).map_err(ParseError::anywhere)?
+pub(crate) fn with_query_regex_budget<T>(
+    work: impl FnOnce() -> Result<T, ParseError>,
+) -> Result<T, ParseError> {
+    with_regex_budget(work).map_err(ParseError::without_position)?
 }
 
 /// Parses a query that [`parse`] already validated when it was received. It skips validation, because
@@ -64,21 +66,21 @@ pub(crate) fn within_budget<T>(work: impl FnOnce() -> Result<T, ParseError>) -> 
 /// # Errors
 /// Returns a [`ParseError`] if the syntax is invalid.
 pub fn parse_checked(query: &str) -> Result<Expr, ParseError> {
-    within_budget(|| read(query)).map(|(expr, _)| expr)
+    with_query_regex_budget(|| parse_syntax(query)).map(|(expr, _)| expr)
 }
 
 /// Returns the syntax tree and the number of regexes that were compiled while parsing.
-fn read(query: &str) -> Result<(Expr, usize), ParseError> {
+fn parse_syntax(query: &str) -> Result<(Expr, usize), ParseError> {
     if query.len() > MAX_QUERY_BYTES {
         let message = format!("input size too long ({} > {MAX_QUERY_BYTES})", query.len());
-        return Err(ParseError::anywhere(message));
+        return Err(ParseError::without_position(message));
     }
     let mut parser = Parser::new(query);
-    let expr = parser.expr()?;
-    if *parser.peek() != Kind::End {
-        return Err(parser.unexpected(""));
+    let expr = parser.parse_expr()?;
+    if *parser.peek() != TokenKind::End {
+        return Err(parser.unexpected_token(""));
     }
-    Ok((*expr, parser.regexes))
+    Ok((*expr, parser.regex_count))
 }
 
 /// Parses a stream selector without a pipeline, as the label and series APIs accept it.
@@ -92,41 +94,41 @@ pub fn parse_selector(selector: &str) -> Result<Vec<Matcher>, ParseError> {
     }
 }
 
-type Parsed<T> = Result<T, ParseError>;
+type ParseResult<T> = Result<T, ParseError>;
 
 struct Parser<'a> {
     input: &'a str,
     tokens: Vec<Token<'a>>,
-    at: usize,
+    token_index: usize,
     /// The current recursion depth.
     nesting: usize,
     /// The height of the most recently parsed subtree.
     height: usize,
-    regexes: usize,
+    regex_count: usize,
 }
 
 impl<'a> Parser<'a> {
     fn new(input: &'a str) -> Self {
-        Self { input, tokens: lexer::tokenize(input), at: 0, nesting: 0, height: 0, regexes: 0 }
+        Self { input, tokens: lexer::tokenize(input), token_index: 0, nesting: 0, height: 0, regex_count: 0 }
     }
 
-    fn peek(&self) -> &Kind<'a> {
-        self.ahead(0)
+    fn peek(&self) -> &TokenKind<'a> {
+        self.lookahead(0)
     }
 
     /// Returns the token `distance` positions after the current token.
-    fn ahead(&self, by: usize) -> &Kind<'a> {
-        self.tokens.get(self.at + by).map_or(&Kind::End, |token| &token.kind)
+    fn lookahead(&self, distance: usize) -> &TokenKind<'a> {
+        self.tokens.get(self.token_index + distance).map_or(&TokenKind::End, |token| &token.kind)
     }
 
     fn bump(&mut self) {
-        if !matches!(self.peek(), Kind::End | Kind::Wrong(_)) {
-            self.at += 1;
+        if !matches!(self.peek(), TokenKind::End | TokenKind::Error(_)) {
+            self.token_index += 1;
         }
     }
 
     fn is_at(&self, word: &str) -> bool {
-        matches!(self.peek(), Kind::Word(found) if *found == word)
+        matches!(self.peek(), TokenKind::Word(found) if *found == word)
     }
 
     fn eat(&mut self, word: &str) -> bool {
@@ -139,57 +141,57 @@ impl<'a> Parser<'a> {
 
     /// Consumes `word`, or reports the current token as unexpected. `expected` lists the alternatives that
     /// Loki's message would name.
-    fn expect(&mut self, word: &str, expected: &str) -> Parsed<()> {
-        if self.eat(word) { Ok(()) } else { Err(self.unexpected(expected)) }
+    fn expect(&mut self, word: &str, expected: &str) -> ParseResult<()> {
+        if self.eat(word) { Ok(()) } else { Err(self.unexpected_token(expected)) }
     }
 
-    fn string(&mut self, expected: &str) -> Parsed<String> {
-        let Kind::Str(text) = self.peek() else { return Err(self.unexpected(expected)) };
+    fn expect_string(&mut self, expected: &str) -> ParseResult<String> {
+        let TokenKind::Str(text) = self.peek() else { return Err(self.unexpected_token(expected)) };
         let text = text.clone();
         self.bump();
         Ok(text)
     }
 
-    fn name(&mut self, expected: &str) -> Parsed<String> {
-        let Kind::Ident(name) = *self.peek() else { return Err(self.unexpected(expected)) };
+    fn expect_identifier(&mut self, expected: &str) -> ParseResult<String> {
+        let TokenKind::Ident(name) = *self.peek() else { return Err(self.unexpected_token(expected)) };
         self.bump();
         Ok(name.to_owned())
     }
 
     /// Consumes an unsigned number and returns its source text.
-    fn number(&mut self, expected: &str) -> Parsed<&'a str> {
-        let Kind::Number(text) = *self.peek() else { return Err(self.unexpected(expected)) };
+    fn expect_number(&mut self, expected: &str) -> ParseResult<&'a str> {
+        let TokenKind::Number(text) = *self.peek() else { return Err(self.unexpected_token(expected)) };
         self.bump();
         Ok(text)
     }
 
     /// Parses the `(a, b)` after a keyword such as `by` or `on`.
-    fn labels(&mut self) -> Parsed<Vec<String>> {
+    fn parse_label_list(&mut self) -> ParseResult<Vec<String>> {
         self.expect("(", "(")?;
         let mut labels = Vec::new();
         if self.eat(")") {
             return Ok(labels);
         }
-        labels.push(self.name("IDENTIFIER or )")?);
+        labels.push(self.expect_identifier("IDENTIFIER or )")?);
         while self.eat(",") {
-            labels.push(self.name("IDENTIFIER")?);
+            labels.push(self.expect_identifier("IDENTIFIER")?);
         }
         self.expect(")", ", or )")?;
         Ok(labels)
     }
 
-    fn matcher(&mut self, name: &str, op: MatchOp, value: &str) -> Parsed<Matcher> {
+    fn build_matcher(&mut self, name: &str, op: MatchOp, value: &str) -> ParseResult<Matcher> {
         if matches!(op, MatchOp::Regex | MatchOp::NotRegex) {
-            self.regexes += 1;
-            check::count(self.regexes)?;
+            self.regex_count += 1;
+            check::check_regex_count(self.regex_count)?;
         }
-        Matcher::new(name, op, value).map_err(ParseError::anywhere)
+        Matcher::new(name, op, value).map_err(ParseError::without_position)
     }
 
     /// Runs a grammar rule one recursion level deeper, and enforces [`MAX_DEPTH`].
-    fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.nesting >= MAX_DEPTH {
-            return Err(too_deep());
+            return Err(depth_limit_error());
         }
         self.nesting += 1;
         let result = rule(self);
@@ -198,54 +200,56 @@ impl<'a> Parser<'a> {
     }
 
     /// Records a new node whose tallest child has `child_height`, and enforces [`MAX_DEPTH`].
-    fn grow(&mut self, below: usize) -> Parsed<()> {
-        self.height = below + 1;
-        if self.height > MAX_DEPTH { Err(too_deep()) } else { Ok(()) }
+    fn record_height(&mut self, child_height: usize) -> ParseResult<()> {
+        self.height = child_height + 1;
+        if self.height > MAX_DEPTH { Err(depth_limit_error()) } else { Ok(()) }
     }
 
     /// Builds the error for an unexpected current token.
-    fn unexpected(&self, expected: &str) -> ParseError {
+    fn unexpected_token(&self, expected: &str) -> ParseError {
         // A pipeline ends before `| unwrap`. The unexpected token is then `unwrap`, not the `|`.
-        let ahead = usize::from(self.is_at("|") && *self.ahead(1) == Kind::Word("unwrap"));
-        let message = match self.ahead(ahead) {
-            Kind::Wrong(message) => message.clone(),
+        let skipped = usize::from(self.is_at("|") && *self.lookahead(1) == TokenKind::Word("unwrap"));
+        let message = match self.lookahead(skipped) {
+            TokenKind::Error(message) => message.clone(),
             kind => {
                 let expecting = if expected.is_empty() { "" } else { ", expecting " };
-                format!("syntax error: unexpected {}{expecting}{expected}", describe(kind))
+                format!("syntax error: unexpected {}{expecting}{expected}", describe_token(kind))
             }
         };
-        let token = self.tokens.get(self.at + ahead).or(self.tokens.last());
-        let (start, joined) = token.map_or((0, false), |token| (token.start, token.joined));
+        let token = self.tokens.get(self.token_index + skipped).or(self.tokens.last());
+        let (start, is_composite) = token.map_or((0, false), |token| (token.start, token.is_composite));
         if self.input.is_empty() {
-            return ParseError::anywhere(message);
+            return ParseError::without_position(message);
         }
-        let before = self.input.get(..start).unwrap_or_default();
-        let line = if joined { 0 } else { before.matches('\n').count() + 1 };
-        let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+        let prefix = self.input.get(..start).unwrap_or_default();
+        let line = if is_composite { 0 } else { prefix.matches('\n').count() + 1 };
+        let column = prefix.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
         ParseError(format!("parse error at line {line}, col {column}: {message}"))
     }
 }
 
-fn too_deep() -> ParseError {
-    ParseError::anywhere(format!("expression is nested too deeply, at most {MAX_DEPTH} levels are allowed"))
+fn depth_limit_error() -> ParseError {
+    ParseError::without_position(format!(
+        "expression is nested too deeply, at most {MAX_DEPTH} levels are allowed"
+    ))
 }
 
 /// Returns the name that Loki's error messages use for a token.
-fn describe(kind: &Kind<'_>) -> String {
+fn describe_token(kind: &TokenKind<'_>) -> String {
     match kind {
-        Kind::End | Kind::Wrong(_) => "$end".to_owned(),
-        Kind::Ident(_) => "IDENTIFIER".to_owned(),
-        Kind::Str(_) => "STRING".to_owned(),
-        Kind::Number(_) => "NUMBER".to_owned(),
-        Kind::Duration(_) => "DURATION".to_owned(),
-        Kind::Bytes(_) => "BYTES".to_owned(),
-        Kind::Range(_) => "RANGE".to_owned(),
-        Kind::Flag(_) => "PARSER_FLAG".to_owned(),
-        Kind::Word(word) => (*word).to_owned(),
-        Kind::Function("ip") => "ip".to_owned(),
-        Kind::Function(name @ ("bytes" | "duration" | "duration_seconds")) => {
+        TokenKind::End | TokenKind::Error(_) => "$end".to_owned(),
+        TokenKind::Ident(_) => "IDENTIFIER".to_owned(),
+        TokenKind::Str(_) => "STRING".to_owned(),
+        TokenKind::Number(_) => "NUMBER".to_owned(),
+        TokenKind::Duration(_) => "DURATION".to_owned(),
+        TokenKind::Bytes(_) => "BYTES".to_owned(),
+        TokenKind::Range(_) => "RANGE".to_owned(),
+        TokenKind::Flag(_) => "PARSER_FLAG".to_owned(),
+        TokenKind::Word(word) => (*word).to_owned(),
+        TokenKind::Function("ip") => "ip".to_owned(),
+        TokenKind::Function(name @ ("bytes" | "duration" | "duration_seconds")) => {
             format!("{}_CONV", name.to_uppercase())
         }
-        Kind::Function(name) => name.to_uppercase(),
+        TokenKind::Function(name) => name.to_uppercase(),
     }
 }

@@ -27,23 +27,23 @@ mod unpack;
 use tricord_model::Labels;
 
 use crate::ast::{LogExpr, RangeAggregation, RangeOp, Stage, Unwrap};
-pub use crate::numbers::{bytes, duration};
-use crate::parser::{ParseError, within_budget};
-pub use amount::{Amount, AmountText, Weighed};
-use filter::each_label;
-use labels::Wanted;
-pub use labels::{LineLabels, push_name};
-pub use line::{LineTest, Literals};
-pub use needles::{Needle, needles};
-use number::Number;
-use plan::plan;
-use probe::Probe;
-pub use shorten::{Short, Shortener};
-use step::{Step, Work};
+pub use crate::numbers::{parse_bytes, parse_duration};
+use crate::parser::{ParseError, with_query_regex_budget};
+pub use amount::{NumericLabel, NumericLabelTemplate, NumericMatch};
+use filter::for_each_label;
+use labels::RequiredNames;
+pub use labels::{LineLabels, push_sanitized_name};
+pub use line::{CompiledLineFilter, FilterLiterals};
+pub use needles::{SearchNeedle, needles};
+use number::UnwrapStage;
+use plan::plan_pipeline;
+use probe::Prefilter;
+pub use shorten::{LineProjector, ProjectedLine};
+use step::{LineState, PipelineStep};
 
 /// A stored log line, which is the input of a pipeline.
 #[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
+pub struct PipelineInput<'a> {
     /// The timestamp, in nanoseconds since the Unix epoch.
     pub time_ns: i64,
     /// The log line.
@@ -54,7 +54,7 @@ pub struct Record<'a> {
 
 /// The origin of a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Category {
+pub enum LabelCategory {
     /// A stream label.
     Stream,
     /// Structured metadata.
@@ -66,7 +66,7 @@ pub enum Category {
 /// The labels that the consumer of a pipeline needs. Parsers may skip all other labels, and do not report
 /// errors in the input that they skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Needs {
+pub enum RequiredLabels {
     /// All labels.
     #[default]
     All,
@@ -76,7 +76,7 @@ pub enum Needs {
 
 /// The result of running a line through a pipeline.
 #[derive(Clone, Copy, Debug)]
-pub struct Output<'p> {
+pub struct PipelineOutput<'p> {
     /// The line, after any stages that rewrite it.
     pub line: &'p str,
     /// The labels after all stages.
@@ -87,55 +87,55 @@ pub struct Output<'p> {
 
 /// The parts of a stored line that a pipeline reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reads {
+pub struct RequiredColumns {
     /// How much of the line's text the stages or the consumer need.
-    pub text: Text,
+    pub text: TextUsage,
     /// The names of the required structured metadata. `None` means all.
     pub metadata: Option<Vec<String>>,
     /// The names of the metadata that [`Pipeline::may_pass`] reads.
-    pub filtered: Vec<String>,
+    pub filter_labels: Vec<String>,
 }
 
-impl Reads {
+impl RequiredColumns {
     /// Returns whether the pipeline reads the metadata with this name.
     #[must_use]
-    pub fn has(&self, name: &str) -> bool {
-        self.metadata.as_ref().is_none_or(|names| names.iter().any(|one| one == name))
+    pub fn needs_metadata(&self, name: &str) -> bool {
+        self.metadata.as_ref().is_none_or(|names| names.iter().any(|required| required == name))
     }
 }
 
 /// How much of a line's text is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Text {
+pub enum TextUsage {
     /// The entire text.
     #[default]
-    Whole,
+    Full,
     /// Only its length.
     Length,
     /// Neither the text nor its length.
-    Nothing,
+    Unused,
 }
 
 /// A compiled log pipeline.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
-    steps: Vec<Step>,
+    steps: Vec<PipelineStep>,
     /// Number of line filters at the start of `steps`. They need no labels.
-    filters: usize,
+    line_filter_count: usize,
     /// Number of label filters that directly follow those line filters. They precede any parser, so they need
     /// no text.
-    label_filters: usize,
+    label_filter_count: usize,
     /// The labels that these leading label filters read.
-    filtered: Wanted,
-    text_matters: Text,
-    probe: Option<Probe>,
-    wanted: Option<Wanted>,
-    number: Option<Number>,
-    amount: Option<Amount>,
+    filter_labels: RequiredNames,
+    output_text_usage: TextUsage,
+    prefilter: Option<Prefilter>,
+    required_names: Option<RequiredNames>,
+    unwrap_stage: Option<UnwrapStage>,
+    numeric_label: Option<NumericLabel>,
     now_ns: i64,
     labels: LineLabels,
-    text: String,
-    spare: String,
+    rewritten: String,
+    scratch: String,
 }
 
 impl Pipeline {
@@ -147,10 +147,16 @@ impl Pipeline {
     pub fn new(
         log: &LogExpr,
         unwrap: Option<&Unwrap>,
-        needs: &Needs,
+        required_labels: &RequiredLabels,
         now_ns: i64,
     ) -> Result<Self, ParseError> {
-        Self::prepare(log, unwrap, needs, now_ns, if unwrap.is_none() { Text::Whole } else { Text::Nothing })
+        Self::compile(
+            log,
+            unwrap,
+            required_labels,
+            now_ns,
+            if unwrap.is_none() { TextUsage::Full } else { TextUsage::Unused },
+        )
     }
 
     /// Compiles the pipeline of a range aggregation. Unless the aggregation counts bytes, the output text is
@@ -158,156 +164,176 @@ impl Pipeline {
     ///
     /// # Errors
     /// Same as [`Pipeline::new`].
-    pub fn of_range(range: &RangeAggregation, needs: &Needs, now_ns: i64) -> Result<Self, ParseError> {
+    pub fn for_range_aggregation(
+        range: &RangeAggregation,
+        required_labels: &RequiredLabels,
+        now_ns: i64,
+    ) -> Result<Self, ParseError> {
         let counts_bytes = matches!(range.op, RangeOp::Bytes | RangeOp::BytesRate);
-        let text_matters = if counts_bytes { Text::Length } else { Text::Nothing };
-        Self::prepare(&range.log, range.unwrap.as_ref(), needs, now_ns, text_matters)
+        let output_text_usage = if counts_bytes { TextUsage::Length } else { TextUsage::Unused };
+        Self::compile(&range.log, range.unwrap.as_ref(), required_labels, now_ns, output_text_usage)
     }
 
-    fn prepare(
+    fn compile(
         log: &LogExpr,
         unwrap: Option<&Unwrap>,
-        needs: &Needs,
+        required_labels: &RequiredLabels,
         now_ns: i64,
-        text_matters: Text,
+        output_text_usage: TextUsage,
     ) -> Result<Self, ParseError> {
-        let plan = plan(log, unwrap, needs, text_matters != Text::Nothing);
-        let steps: Vec<Step> =
-            within_budget(|| plan.stages.iter().map(|stage| Step::new(stage).map_err(ParseError)).collect())?;
-        let filters = steps.iter().take_while(|step| matches!(step, Step::Line(_))).count();
-        let is_label_filter = |step: &&Step| matches!(step, Step::Label(_));
-        let filtered = plan.stages[filters..].iter().map_while(|stage| match stage {
+        let plan = plan_pipeline(log, unwrap, required_labels, output_text_usage != TextUsage::Unused);
+        let steps: Vec<PipelineStep> = with_query_regex_budget(|| {
+            plan.stages.iter().map(|stage| PipelineStep::new(stage).map_err(ParseError)).collect()
+        })?;
+        let line_filter_count = steps.iter().take_while(|step| matches!(step, PipelineStep::Line(_))).count();
+        let is_label_filter = |step: &&PipelineStep| matches!(step, PipelineStep::Label(_));
+        let leading_filters = plan.stages[line_filter_count..].iter().map_while(|stage| match stage {
             Stage::Label(filter) => Some(filter),
             _ => None,
         });
         let mut names = Vec::new();
-        filtered.for_each(|filter| each_label(filter, &mut |label| names.push(label.to_owned())));
+        leading_filters.for_each(|filter| for_each_label(filter, &mut |label| names.push(label.to_owned())));
         Ok(Self {
-            filtered: Wanted::new(names),
-            amount: Amount::new(&plan.stages[filters..], unwrap, needs),
-            probe: Probe::new(log, &plan, filters),
-            label_filters: steps[filters..].iter().take_while(is_label_filter).count(),
+            filter_labels: RequiredNames::new(names),
+            numeric_label: NumericLabel::new(&plan.stages[line_filter_count..], unwrap, required_labels),
+            prefilter: Prefilter::new(log, &plan, line_filter_count),
+            label_filter_count: steps[line_filter_count..].iter().take_while(is_label_filter).count(),
             steps,
-            filters,
-            text_matters,
-            wanted: plan.wanted,
-            number: unwrap.map(Number::new).transpose().map_err(ParseError)?,
+            line_filter_count,
+            output_text_usage,
+            required_names: plan.required_names,
+            unwrap_stage: unwrap.map(UnwrapStage::new).transpose().map_err(ParseError)?,
             now_ns,
             labels: LineLabels::default(),
-            text: String::new(),
-            spare: String::new(),
+            rewritten: String::new(),
+            scratch: String::new(),
         })
     }
 
     /// Sets the stream labels for the following lines.
     pub fn set_stream(&mut self, labels: &Labels) {
         self.labels.set_stream(labels);
-        if let Some(probe) = &mut self.probe {
-            probe.set_stream(labels);
+        if let Some(prefilter) = &mut self.prefilter {
+            prefilter.set_stream(labels);
         }
     }
 
     /// Returns the parts of a line that the caller must load for [`Pipeline::run`].
     #[must_use]
-    pub fn reads(&self) -> Reads {
-        let needs_none = |step: &Step| matches!(step, Step::Label(_) | Step::Drop(_) | Step::Keep(_));
-        Reads {
-            text: if self.steps.iter().all(needs_none) { self.text_matters } else { Text::Whole },
-            metadata: self.wanted.as_ref().map(|wanted| wanted.names().to_vec()),
-            filtered: self.filtered.names().to_vec(),
+    pub fn required_columns(&self) -> RequiredColumns {
+        let ignores_text = |step: &PipelineStep| {
+            matches!(step, PipelineStep::Label(_) | PipelineStep::Drop(_) | PipelineStep::Keep(_))
+        };
+        RequiredColumns {
+            text: if self.steps.iter().all(ignores_text) { self.output_text_usage } else { TextUsage::Full },
+            metadata: self.required_names.as_ref().map(|required_names| required_names.names().to_vec()),
+            filter_labels: self.filter_labels.names().to_vec(),
         }
     }
 
     /// Removes and returns the leading line filters, for a caller that can evaluate them without
     /// reconstructing the line. The caller must then pass only matching lines to [`Pipeline::run`].
-    pub fn take_line_tests(&mut self) -> Vec<LineTest> {
-        let tests = self.steps.drain(..std::mem::take(&mut self.filters));
-        tests.filter_map(|step| if let Step::Line(test) = step { Some(test) } else { None }).collect()
+    pub fn take_line_filters(&mut self) -> Vec<CompiledLineFilter> {
+        let filters = self.steps.drain(..std::mem::take(&mut self.line_filter_count));
+        filters
+            .filter_map(
+                |step| if let PipelineStep::Line(line_filter) = step { Some(line_filter) } else { None },
+            )
+            .collect()
     }
 
     /// Returns a projector that reduces lines to the fields that this pipeline reads. Returns `None` unless
     /// the only use of the text is one parser that extracts specific fields.
     #[must_use]
-    pub fn shortener(&self) -> Option<Shortener> {
+    pub fn line_projector(&self) -> Option<LineProjector> {
         let mut parser = None;
         for step in &self.steps {
-            let found = match (step, &self.wanted) {
-                (Step::Label(_) | Step::Drop(_) | Step::Keep(_), _) => continue,
-                (Step::Json(_), Some(wanted)) => shorten::Parser::Json(wanted.clone()),
-                (Step::JsonPaths(paths), _) => shorten::Parser::JsonPaths(paths.clone()),
-                (Step::Logfmt(logfmt), wanted) if logfmt.has_fields() || wanted.is_some() => {
-                    let wanted = wanted.clone().filter(|_| !logfmt.has_fields());
-                    shorten::Parser::Logfmt(logfmt.clone(), wanted)
+            let projection_parser = match (step, &self.required_names) {
+                (PipelineStep::Label(_) | PipelineStep::Drop(_) | PipelineStep::Keep(_), _) => continue,
+                (PipelineStep::Json(_), Some(required_names)) => {
+                    shorten::ProjectionParser::Json(required_names.clone())
+                }
+                (PipelineStep::JsonPaths(paths), _) => shorten::ProjectionParser::JsonPaths(paths.clone()),
+                (PipelineStep::Logfmt(logfmt), required_names)
+                    if logfmt.has_fields() || required_names.is_some() =>
+                {
+                    let required_names = required_names.clone().filter(|_| !logfmt.has_fields());
+                    shorten::ProjectionParser::Logfmt(logfmt.clone(), required_names)
                 }
                 _ => return None,
             };
-            if parser.replace((found, step)).is_some() {
+            if parser.replace((projection_parser, step)).is_some() {
                 return None;
             }
         }
-        let (found, step) = parser.filter(|_| self.text_matters == Text::Nothing)?;
-        let amount = self.amount.clone().map(|amount| (amount, step.clone(), self.wanted.clone()));
-        Some(Shortener::new(found, amount))
+        let (projection_parser, step) = parser.filter(|_| self.output_text_usage == TextUsage::Unused)?;
+        let numeric_label = self
+            .numeric_label
+            .clone()
+            .map(|numeric_label| (numeric_label, step.clone(), self.required_names.clone()));
+        Some(LineProjector::new(projection_parser, numeric_label))
     }
 
     /// Returns whether the pipeline unwraps a value from each line.
     #[must_use]
-    pub fn unwraps(&self) -> bool {
-        self.number.is_some()
+    pub fn has_unwrap(&self) -> bool {
+        self.unwrap_stage.is_some()
     }
 
     /// Returns `false` if a line with this metadata is dropped regardless of its text. Only reads the names
     /// in [`RequiredColumns::filter_labels`].
     pub fn may_pass(&mut self, metadata: &[(&str, &str)]) -> bool {
-        let filters = &mut self.steps[self.filters..][..self.label_filters];
-        if filters.is_empty() {
+        let label_filters = &mut self.steps[self.line_filter_count..][..self.label_filter_count];
+        if label_filters.is_empty() {
             return true;
         }
-        self.labels.begin(metadata);
+        self.labels.start_line(metadata);
         let labels = &mut self.labels;
-        filters.iter().all(|step| !matches!(step, Step::Label(filter) if !filter.passes(labels)))
+        label_filters
+            .iter()
+            .all(|step| !matches!(step, PipelineStep::Label(filter) if !filter.matches(labels)))
     }
 
     /// Runs the pipeline on a line. Returns `None` if a filter drops the line or the label to unwrap is
     /// missing.
-    pub fn run<'p>(&'p mut self, record: &Record<'p>) -> Option<Output<'p>> {
-        let (filters, steps) = self.steps.split_at_mut(self.filters);
-        for filter in filters {
-            if let Step::Line(test) = filter
-                && !test.passes(record.line)
+    pub fn run<'p>(&'p mut self, record: &PipelineInput<'p>) -> Option<PipelineOutput<'p>> {
+        let (line_filters, steps) = self.steps.split_at_mut(self.line_filter_count);
+        for filter in line_filters {
+            if let PipelineStep::Line(line_filter) = filter
+                && !line_filter.matches(record.line)
             {
                 return None;
             }
         }
-        if let Some(probe) = &mut self.probe
-            && !probe.passes(steps, record, &mut self.labels)
+        if let Some(prefilter) = &mut self.prefilter
+            && !prefilter.may_match(steps, record, &mut self.labels)
         {
             return None;
         }
-        self.labels.begin(record.metadata);
-        let mut work = Work {
+        self.labels.start_line(record.metadata);
+        let mut state = LineState {
             labels: &mut self.labels,
-            wanted: self.wanted.as_ref(),
+            required_names: self.required_names.as_ref(),
             original: record.line,
-            text: &mut self.text,
+            rewritten: &mut self.rewritten,
             is_rewritten: false,
-            spare: &mut self.spare,
+            scratch: &mut self.scratch,
             time_ns: record.time_ns,
             now_ns: self.now_ns,
         };
         for step in steps {
-            if !step.run(&mut work) {
+            if !step.run(&mut state) {
                 return None;
             }
         }
-        let is_rewritten = work.is_rewritten;
-        let value = match &self.number {
-            Some(number) => Some(number.unwrap(&mut self.labels)?),
+        let is_rewritten = state.is_rewritten;
+        let value = match &self.unwrap_stage {
+            Some(unwrap_stage) => Some(unwrap_stage.unwrap(&mut self.labels)?),
             None => None,
         };
         self.labels.finish();
-        let line = if is_rewritten { self.text.as_str() } else { record.line };
-        Some(Output { line, labels: &self.labels, value })
+        let line = if is_rewritten { self.rewritten.as_str() } else { record.line };
+        Some(PipelineOutput { line, labels: &self.labels, value })
     }
 }
 

@@ -10,7 +10,7 @@ mod text;
 use std::fmt::{self, Display, Formatter};
 
 pub(crate) use tricord_promql::format::quote as quoted;
-use tricord_promql::format::{duration, float_g};
+use tricord_promql::format::{float_g, format_duration};
 
 use crate::ast::{
     Binary, BinaryOp, Conversion, Expr, Extraction, Grouping, LineNeedle, LineOp, LogExpr, MetricExpr,
@@ -31,7 +31,7 @@ impl Display for Expr {
 impl Display for LogExpr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        list(f, &self.matchers, ", ", labels::matcher)?;
+        write_list(f, &self.matchers, ", ", labels::matcher)?;
         f.write_str("}")?;
         self.stages.iter().try_for_each(|stage| write!(f, " {stage}"))
     }
@@ -42,7 +42,7 @@ impl Display for Stage {
         match self {
             Self::Line(filter) => {
                 write!(f, "{} ", filter.op.as_str())?;
-                list(f, &filter.any, " or ", |f, needle| match needle {
+                write_list(f, &filter.any, " or ", |f, needle| match needle {
                     LineNeedle::Text(text) => f.write_str(&quoted(text)),
                     LineNeedle::Ip(pattern) => write!(f, "ip({})", quoted(pattern)),
                 })
@@ -52,16 +52,16 @@ impl Display for Stage {
             Self::LineFormat(template) => write!(f, "| line_format {}", quoted(template)),
             Self::LabelFormat(formats) => {
                 f.write_str("| label_format ")?;
-                list(f, formats, ",", labels::format)
+                write_list(f, formats, ",", labels::format)
             }
             Self::Decolorize => f.write_str("| decolorize"),
             Self::Drop(picks) => {
                 f.write_str("| drop ")?;
-                list(f, picks, ",", labels::pick)
+                write_list(f, picks, ",", labels::pick)
             }
             Self::Keep(picks) => {
                 f.write_str("| keep ")?;
-                list(f, picks, ",", labels::pick)
+                write_list(f, picks, ",", labels::pick)
             }
         }
     }
@@ -73,7 +73,7 @@ impl Display for Parser {
             if !fields.is_empty() {
                 f.write_str(" ")?;
             }
-            list(f, fields, ",", |f, field| write!(f, "{}={}", field.label, quoted(&field.path)))
+            write_list(f, fields, ",", |f, field| write!(f, "{}={}", field.label, quoted(&field.path)))
         };
         match self {
             Self::Json(paths) => {
@@ -98,14 +98,14 @@ impl Display for MetricExpr {
         match self {
             Self::Range(range) => range.fmt(f),
             Self::Vector(vector) => {
-                write!(f, "{}(", vector_name(vector))?;
+                write!(f, "{}(", format_aggregation_name(vector))?;
                 if let Some(param) = vector.param {
                     write!(f, "{param},")?;
                 }
                 write!(f, "{})", vector.expr)
             }
             Self::Binary(binary) => {
-                write!(f, "({} {} {})", binary.left, operator(binary), binary.right)
+                write!(f, "({} {} {})", binary.left, format_operator(binary), binary.right)
             }
             Self::LabelReplace(replace) => {
                 write!(f, "label_replace({}", replace.expr)?;
@@ -115,7 +115,7 @@ impl Display for MetricExpr {
                 f.write_str(")")
             }
             Self::Number(value) => f.write_str(&float_g(*value)),
-            Self::VectorOf(value) => write!(f, "vector({})", text::six_places(*value)),
+            Self::VectorOf(value) => write!(f, "vector({})", text::format_six_decimals(*value)),
         }
     }
 }
@@ -130,7 +130,7 @@ impl Display for RangeAggregation {
         if let Some(unwrap) = &self.unwrap {
             write!(f, " {unwrap}")?;
         }
-        write!(f, "{})", range(self))?;
+        write!(f, "{})", format_range(self))?;
         self.grouping.iter().try_for_each(|grouping| write!(f, " {grouping}"))
     }
 }
@@ -149,19 +149,19 @@ impl Display for Unwrap {
 
 impl Display for Grouping {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let word = if self.without { "without" } else { "by" };
-        write!(f, "{word} ({})", self.labels.join(","))
+        let keyword = if self.without { "without" } else { "by" };
+        write!(f, "{keyword} ({})", self.labels.join(","))
     }
 }
 
-fn list<T>(
+fn write_list<T>(
     f: &mut Formatter<'_>,
     items: &[T],
     separator: &str,
     write: impl Fn(&mut Formatter<'_>, &T) -> fmt::Result,
 ) -> fmt::Result {
-    for (at, item) in items.iter().enumerate() {
-        if at > 0 {
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
             f.write_str(separator)?;
         }
         write(f, item)?;
@@ -170,34 +170,34 @@ fn list<T>(
 }
 
 /// Formats the range and offset, for example `[5m] offset 1h0m0s`.
-fn range(aggregation: &RangeAggregation) -> String {
-    let range = duration(aggregation.range_ns / 1_000_000);
+fn format_range(aggregation: &RangeAggregation) -> String {
+    let range = format_duration(aggregation.range_ns / 1_000_000);
     match aggregation.offset_ns {
         0 => format!("[{range}]"),
-        offset => format!("[{range}] offset {}", text::go_duration(offset)),
+        offset => format!("[{range}] offset {}", text::format_go_duration(offset)),
     }
 }
 
 /// Formats the operator and grouping of an aggregation, for example `sum by (a)`.
-fn vector_name(vector: &VectorAggregation) -> String {
+fn format_aggregation_name(vector: &VectorAggregation) -> String {
     let name = vector.op.as_str();
     vector.grouping.as_ref().map_or_else(|| name.to_owned(), |grouping| format!("{name} {grouping}"))
 }
 
 /// Formats a binary operator with its modifiers, for example `/ on (a) group_left (b)`.
-fn operator(binary: &Binary) -> String {
+fn format_operator(binary: &Binary) -> String {
     let mut out = binary.op.as_str().to_owned();
     if binary.return_bool {
         out.push_str(" bool");
     }
     if let Some(matching) = &binary.matching {
-        let word = if matching.on { "on" } else { "ignoring" };
-        out.push_str(&format!(" {word} ({})", matching.labels.join(",")));
+        let keyword = if matching.on { "on" } else { "ignoring" };
+        out.push_str(&format!(" {keyword} ({})", matching.labels.join(",")));
         if let Some((side, labels)) = &matching.group {
-            let word = if *side == Side::Left { "group_left" } else { "group_right" };
+            let keyword = if *side == Side::Left { "group_left" } else { "group_right" };
             // Write the parentheses even if they are empty. Otherwise a parenthesized right operand would be
             // parsed as the label list.
-            out.push_str(&format!(" {word} ({})", labels.join(",")));
+            out.push_str(&format!(" {keyword} ({})", labels.join(",")));
         }
     }
     out

@@ -19,19 +19,19 @@ use std::sync::Arc;
 use regex_automata::meta::Regex;
 use tricord_model::{compile_search, with_regex_budget};
 pub use tricord_template::TemplateError;
-use tricord_template::budget::Limits;
+use tricord_template::budget::TemplateLimits;
 use tricord_template::dialect::{self, Dialect, ErrorStyle};
 use tricord_template::value::Value;
-use tricord_template::{Program, execute};
+use tricord_template::{ParsedTemplate, execute};
 
-type Env<'a> = dialect::Env<'a, Loki>;
-type Function = dialect::Function<Loki>;
+type Env<'a> = dialect::FunctionEnv<'a, LokiDialect>;
+type Function = dialect::TemplateFunction<LokiDialect>;
 
 static FUNCTIONS: [&[Function]; 5] =
-    [strings::TABLE, pattern::TABLE, number::TABLE, units::TABLE, dates::TABLE];
+    [strings::FUNCTIONS, pattern::FUNCTIONS, number::FUNCTIONS, units::FUNCTIONS, dates::FUNCTIONS];
 
 /// The data that a template can read while it is rendered.
-pub trait Scope {
+pub trait TemplateContext {
     /// Returns the value of a label, or `None` if the line has no such label.
     fn label(&self, name: &str) -> Option<&str>;
     /// Visits all labels, sorted by name.
@@ -46,7 +46,7 @@ pub trait Scope {
 
 /// A parsed template.
 #[derive(Clone, Debug)]
-pub struct Template(Arc<Program<Loki>>);
+pub struct Template(Arc<ParsedTemplate<LokiDialect>>);
 
 impl Template {
     /// Parses a template.
@@ -70,24 +70,24 @@ impl Template {
     /// # Errors
     /// [`TemplateError`] if a function fails or a limit is exceeded. The caller must then discard the
     /// appended text.
-    pub fn render(&self, scope: &dyn Scope, out: &mut String) -> Result<(), TemplateError> {
-        execute::<Loki>(&self.0, scope, &Value::Labels, out)
+    pub fn render(&self, scope: &dyn TemplateContext, out: &mut String) -> Result<(), TemplateError> {
+        execute::<LokiDialect>(&self.0, scope, &Value::Labels, out)
     }
 }
 
 /// The dialect of LogQL templates.
 #[derive(Debug)]
-struct Loki;
+struct LokiDialect;
 
-impl Dialect for Loki {
-    type Context<'a> = &'a (dyn Scope + 'a);
+impl Dialect for LokiDialect {
+    type Context<'a> = &'a (dyn TemplateContext + 'a);
 
-    const LIMITS: &'static Limits = &Limits {
+    const LIMITS: &'static TemplateLimits = &TemplateLimits {
         max_text_bytes: 4 << 20,
         regex_compile_cost: 1 << 20,
         slice_element_cost: size_of::<Value<'static>>(),
         text_limit_message: "text is longer than",
-        work_limit_message: "template takes too much work for one line",
+        work_limit_message: "template exceeds the work limit for one log line",
     };
     const ERROR_STYLE: ErrorStyle = ErrorStyle::Loki;
     const SHARES_TEXT: bool = false;
@@ -96,11 +96,11 @@ impl Dialect for Loki {
     const NAN_IS_GREATER: bool = false;
     const JS_ESCAPES_DELETE: bool = true;
 
-    fn function(name: &str) -> Option<&'static Function> {
+    fn find_function(name: &str) -> Option<&'static Function> {
         Function::find(&FUNCTIONS, name)
     }
 
-    fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
+    fn find_method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
         match receiver {
             Value::Time(_) => Function::find(&[Function::TIME_METHODS, dates::METHODS], name),
             _ => None,

@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_are_between_half_and_all_of_the_backoff() {
+    fn jitters_delays_within_backoff() {
         let mut delays = retry_delays(Duration::from_millis(50), Duration::from_secs(1));
         for backoff_ms in [50, 100, 200, 400, 800, 1000, 1000] {
             // backon multiplies in f32, so round to the nearest millisecond.

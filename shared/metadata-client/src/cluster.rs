@@ -19,40 +19,40 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
 
 use crate::NodeAddress;
-use crate::dial::{Dial, LocalMetadata, Tcp};
-use crate::heartbeat::{self, Heartbeat, Report};
-use crate::identity::Identity;
-use crate::members::{Members, TRY_TIMEOUT};
-use crate::metrics::Metrics;
-use crate::nodes::Nodes;
-use crate::reach::Reach;
-use crate::visitor::Visitor;
-use crate::watch::{OwnCluster, Watcher};
+use crate::dial::{Dialer, LocalMetadataDialer, TcpDialer};
+use crate::heartbeat::{self, HeartbeatHandle, HeartbeatReport};
+use crate::identity::NodeIdentity;
+use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
+use crate::metrics::ClientMetrics;
+use crate::nodes::DataNodeClients;
+use crate::reach::ConnectivityTracker;
+use crate::visitor::StatelessHeartbeatSender;
+use crate::watch::{RegisteredCluster, ShardMapWatcher};
 
 pub use leases::RuleLeases;
-pub use propose::Proposal;
+pub use propose::ProposalResponse;
 
 /// A process's handle to the cluster: the current shard map and the clients for the metadata service and data
 /// nodes.
 ///
 /// Clones share their state. The shard map watch stops when the last clone is dropped.
 #[derive(Clone)]
-pub struct Cluster(Arc<Inner>);
+pub struct ClusterHandle(Arc<ClusterState>);
 
-struct Inner {
+struct ClusterState {
     map: Arc<watch::Sender<Arc<ShardMap>>>,
-    confirmed: Arc<Mutex<Instant>>,
+    map_confirmed_at: Arc<Mutex<Instant>>,
     /// `None` if the shard map is fixed.
-    members: Option<Members>,
-    reach: Arc<Reach>,
-    own: Arc<OwnCluster>,
-    nodes: Nodes,
-    rules: rules::Known,
-    metrics: Metrics,
-    _watching: DropGuard,
+    members: Option<MemberClient>,
+    connectivity: Arc<ConnectivityTracker>,
+    registered_cluster: Arc<RegisteredCluster>,
+    data_nodes: DataNodeClients,
+    rules: rules::RuleCache,
+    metrics: ClientMetrics,
+    _watch_guard: DropGuard,
 }
 
-impl Cluster {
+impl ClusterHandle {
     /// Starts watching the metadata group at the given `host:port` addresses over gRPC. Must be called within
     /// a Tokio runtime. Returns immediately; use [`ClusterHandle::wait_ready`] to wait for a usable shard
     /// map.
@@ -60,7 +60,7 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if `addresses` is empty or an address is not `host:port`.
     pub fn connect(addresses: &[String]) -> Result<Self, Error> {
-        Self::with_dialer(addresses, Arc::new(Tcp))
+        Self::with_dialer(addresses, Arc::new(TcpDialer))
     }
 
     /// Starts watching the metadata member that runs in this process. Must be called within a Tokio runtime.
@@ -68,68 +68,73 @@ impl Cluster {
     /// # Errors
     /// Never fails in practice. It returns a `Result` for consistency with the other constructors.
     pub fn local(member: Arc<dyn Metadata>) -> Result<Self, Error> {
-        Self::with_dialer(&["local".to_owned()], Arc::new(LocalMetadata(member)))
+        Self::with_dialer(&["local".to_owned()], Arc::new(LocalMetadataDialer(member)))
     }
 
     /// Like [`ClusterHandle::connect`], but creates clients with `dialer`.
     ///
     /// # Errors
     /// Same as [`ClusterHandle::connect`].
-    pub fn with_dialer(addresses: &[String], dial: Arc<dyn Dial>) -> Result<Self, Error> {
+    pub fn with_dialer(addresses: &[String], dialer: Arc<dyn Dialer>) -> Result<Self, Error> {
         if addresses.is_empty() {
             return Err(Error::new(
                 ErrorKind::Invalid,
-                "no metadata address is given; use --metadata HOST:PORT,…",
+                "no metadata address is configured; set --metadata HOST:PORT,…",
             ));
         }
         for address in addresses {
-            dial.metadata(address)?;
+            dialer.metadata(address)?;
         }
-        let metrics = Metrics::default();
-        let members = Members::new(dial.clone(), addresses.to_vec(), metrics.clone());
-        let watching = members.separate(TRY_TIMEOUT);
-        let cluster = Self::new(ShardMap::default(), Some(members), dial, metrics);
-        let watcher = Watcher {
-            members: watching,
+        let metrics = ClientMetrics::default();
+        let members = MemberClient::new(dialer.clone(), addresses.to_vec(), metrics.clone());
+        let watch_client = members.fork(ATTEMPT_TIMEOUT);
+        let cluster = Self::new(ShardMap::default(), Some(members), dialer, metrics);
+        let watcher = ShardMapWatcher {
+            members: watch_client,
             map: cluster.0.map.clone(),
-            confirmed: cluster.0.confirmed.clone(),
+            map_confirmed_at: cluster.0.map_confirmed_at.clone(),
             metrics: cluster.0.metrics.clone(),
-            reach: cluster.0.reach.clone(),
-            own: cluster.0.own.clone(),
+            connectivity: cluster.0.connectivity.clone(),
+            registered_cluster: cluster.0.registered_cluster.clone(),
             rules_revision: cluster.0.rules.revision.clone(),
         };
-        Ok(cluster.watched_by(watcher))
+        Ok(cluster.spawn_watcher(watcher))
     }
 
     /// Creates a handle with a fixed shard map and no metadata service, for tests in other crates. A proposal
     /// is accepted if its epoch matches and it satisfies `min_insync`.
     #[must_use]
     pub fn fixed(map: ShardMap) -> Self {
-        Self::new(map, None, Arc::new(Tcp), Metrics::default())
+        Self::new(map, None, Arc::new(TcpDialer), ClientMetrics::default())
     }
 
-    fn new(map: ShardMap, members: Option<Members>, dial: Arc<dyn Dial>, metrics: Metrics) -> Self {
-        let inner = Inner {
+    fn new(
+        map: ShardMap,
+        members: Option<MemberClient>,
+        dialer: Arc<dyn Dialer>,
+        metrics: ClientMetrics,
+    ) -> Self {
+        let inner = ClusterState {
             map: Arc::new(watch::Sender::new(Arc::new(map))),
-            confirmed: Arc::new(Mutex::new(Instant::now())),
+            map_confirmed_at: Arc::new(Mutex::new(Instant::now())),
             members,
-            reach: Arc::default(),
-            own: Arc::default(),
-            nodes: Nodes::new(dial),
-            rules: rules::Known::default(),
+            connectivity: Arc::default(),
+            registered_cluster: Arc::default(),
+            data_nodes: DataNodeClients::new(dialer),
+            rules: rules::RuleCache::default(),
             metrics,
-            _watching: CancellationToken::new().drop_guard(),
+            _watch_guard: CancellationToken::new().drop_guard(),
         };
         Self(Arc::new(inner))
     }
 
     /// Spawns the watch task, which runs until the last handle is dropped.
-    fn watched_by(mut self, watcher: Watcher) -> Self {
-        let ended = CancellationToken::new();
+    fn spawn_watcher(mut self, watcher: ShardMapWatcher) -> Self {
+        let cancellation = CancellationToken::new();
         if let Some(inner) = Arc::get_mut(&mut self.0) {
-            inner._watching = ended.clone().drop_guard();
+            inner._watch_guard = cancellation.clone().drop_guard();
         }
-        tokio::spawn(watcher.run(ended));
+        tokio::spawn(watcher.run(cancellation));
         self
     }
 
@@ -152,22 +157,22 @@ impl Cluster {
 
     /// Returns a receiver that is notified when the shard map changes.
     #[must_use]
-    pub fn changed(&self) -> watch::Receiver<Arc<ShardMap>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<ShardMap>> {
         self.0.map.subscribe()
     }
 
     /// Returns the time since the metadata service last confirmed the current shard map.
     #[must_use]
     pub fn map_age(&self) -> Duration {
-        self.0.confirmed.lock().elapsed()
+        self.0.map_confirmed_at.lock().elapsed()
     }
 
     /// Checks that a shard map has been received at least once.
     ///
     /// # Errors
     /// A user-facing message with the last error of each metadata address that was tried.
-    pub fn reached(&self) -> Result<(), String> {
-        if self.0.members.is_none() { Ok(()) } else { self.0.reach.check() }
+    pub fn check_connectivity(&self) -> Result<(), String> {
+        if self.0.members.is_none() { Ok(()) } else { self.0.connectivity.check() }
     }
 
     /// Replaces a fixed shard map. If the map comes from the metadata service, changes nothing and returns
@@ -185,25 +190,25 @@ impl Cluster {
     /// # Errors
     /// `Unavailable` if it still has no shards at `deadline`.
     pub async fn map_with_shards(&self, deadline: Instant) -> Result<Arc<ShardMap>, Error> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let first = self.wait_for(left, |map| map.shard_count() > 0).await;
-        first.map_err(|_| Error::new(ErrorKind::Unavailable, "the cluster has no shard map yet"))
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let result = self.wait_for(remaining, |map| map.shard_count() > 0).await;
+        result.map_err(|_| Error::new(ErrorKind::Unavailable, "the cluster has no shard map yet"))
     }
 
     /// Waits until every shard has a primary, so that writes and queries can be routed.
     ///
     /// # Errors
     /// `Timeout` if that takes longer than `timeout`.
-    pub async fn wait_ready(&self, limit: Duration) -> Result<Arc<ShardMap>, Error> {
-        self.wait_for(limit, ShardMap::is_placed).await
+    pub async fn wait_ready(&self, timeout: Duration) -> Result<Arc<ShardMap>, Error> {
+        self.wait_for(timeout, ShardMap::is_placed).await
     }
 
     /// Waits for a shard map that is newer than `version`.
     ///
     /// # Errors
     /// `Timeout` if that takes longer than `timeout`.
-    pub async fn newer_than(&self, version: u64, limit: Duration) -> Result<Arc<ShardMap>, Error> {
-        self.wait_for(limit, |map| map.version > version).await
+    pub async fn wait_for_newer_map(&self, version: u64, timeout: Duration) -> Result<Arc<ShardMap>, Error> {
+        self.wait_for(timeout, |map| map.version > version).await
     }
 
     /// Waits for a shard map that satisfies `predicate`.
@@ -212,14 +217,17 @@ impl Cluster {
     /// `Timeout` if that takes longer than `max_wait`.
     pub async fn wait_for(
         &self,
-        limit: Duration,
-        wanted: impl Fn(&ShardMap) -> bool,
+        max_wait: Duration,
+        predicate: impl Fn(&ShardMap) -> bool,
     ) -> Result<Arc<ShardMap>, Error> {
-        let mut maps = self.changed();
-        let waited = timeout(limit, maps.wait_for(|map| wanted(map))).await;
-        match waited {
+        let mut maps = self.subscribe();
+        let result = timeout(max_wait, maps.wait_for(|map| predicate(map))).await;
+        match result {
             Ok(Ok(map)) => Ok(map.clone()),
-            _ => Err(Error::new(ErrorKind::Timeout, format!("no such shard map within {limit:?}"))),
+            _ => Err(Error::new(
+                ErrorKind::Timeout,
+                format!("timeout after {max_wait:?} waiting for the expected shard map"),
+            )),
         }
     }
 
@@ -229,18 +237,18 @@ impl Cluster {
     /// # Errors
     /// `NotFound` if the node is not in the shard map.
     pub fn data_node(&self, node: NodeId) -> Result<Arc<dyn DataNode>, Error> {
-        self.0.nodes.get(node, &self.map())
+        self.0.data_nodes.get(node, &self.map())
     }
 
     /// Registers a data node that runs in this process, so that calls to it bypass the network.
     pub fn set_local(&self, node: NodeId, service: Arc<dyn DataNode>) {
-        self.0.nodes.set_local(node, service);
+        self.0.data_nodes.set_local(node, service);
     }
 
     /// Returns whether a data node runs in this process.
     #[must_use]
     pub fn is_local(&self, node: NodeId) -> bool {
-        self.0.nodes.is_local(node)
+        self.0.data_nodes.is_local(node)
     }
 
     /// Registers this process with the metadata service, retrying until `timeout`.
@@ -255,48 +263,53 @@ impl Cluster {
         &self,
         dir: Option<&Path>,
         address: &NodeAddress,
-        limit: Duration,
-    ) -> Result<Identity, Error> {
-        let unusable = |error: crate::IdentityError| Error::new(ErrorKind::Corrupt, error.to_string());
+        timeout: Duration,
+    ) -> Result<NodeIdentity, Error> {
+        let to_corrupt_error =
+            |error: crate::IdentityError| Error::new(ErrorKind::Corrupt, error.to_string());
         let mut identity = match dir {
-            Some(dir) => Identity::load_or_mint(dir).map_err(unusable)?,
-            None => Identity::mint(),
+            Some(dir) => NodeIdentity::load_or_generate(dir).map_err(to_corrupt_error)?,
+            None => NodeIdentity::generate(),
         };
         let Some(members) = &self.0.members else {
             return self.register_fixed(identity, address);
         };
         if identity.is_registered() {
-            self.0.own.set(&identity.cluster_id, &self.0.map);
+            self.0.registered_cluster.set(&identity.cluster_id, &self.0.map);
         }
         let request = identity.register_request(address);
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.register(request).await }
         };
-        let answer = members.call_any(limit, ask).await?;
+        let response = members.call_any(timeout, rpc).await?;
         if identity.is_registered()
-            && (identity.node_id.0, &identity.cluster_id) != (answer.node, &answer.cluster_id)
+            && (identity.node_id.0, &identity.cluster_id) != (response.node, &response.cluster_id)
         {
-            let text =
-                format!("metadata answered as cluster {}, not {}", answer.cluster_id, identity.cluster_id);
-            return Err(Error::new(ErrorKind::Invalid, text));
+            let message = format!(
+                "registration does not match the stored identity: the metadata service responded as \
+                     cluster {}, expected {}",
+                response.cluster_id, identity.cluster_id
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
-        identity.node_id = NodeId(answer.node);
-        identity.cluster_id = answer.cluster_id;
-        self.0.own.set(&identity.cluster_id, &self.0.map);
+        identity.node_id = NodeId(response.node);
+        identity.cluster_id = response.cluster_id;
+        self.0.registered_cluster.set(&identity.cluster_id, &self.0.map);
         if let Some(dir) = dir {
-            identity.store(dir).map_err(unusable)?;
+            identity.store(dir).map_err(to_corrupt_error)?;
         }
         Ok(identity)
     }
 
     /// Takes the identity of the node in the fixed shard map that has the same RPC address.
-    fn register_fixed(&self, identity: Identity, address: &NodeAddress) -> Result<Identity, Error> {
+    fn register_fixed(&self, identity: NodeIdentity, address: &NodeAddress) -> Result<NodeIdentity, Error> {
         let map = self.map();
         let node = map.nodes.iter().find(|node| node.rpc == address.rpc).map(|node| node.id);
-        let node_id =
-            node.ok_or_else(|| Error::new(ErrorKind::NotFound, "the fixed map has no such address"))?;
-        Ok(Identity { node_id, cluster_id: map.cluster_id.clone(), ..identity })
+        let node_id = node.ok_or_else(|| {
+            Error::new(ErrorKind::NotFound, "no node in the fixed shard map has this address")
+        })?;
+        Ok(NodeIdentity { node_id, cluster_id: map.cluster_id.clone(), ..identity })
     }
 
     /// Starts heartbeats for a registered node. `report` is called on the heartbeat thread once per heartbeat
@@ -306,12 +319,12 @@ impl Cluster {
     /// `Internal` if the thread cannot be started.
     pub fn start_heartbeat(
         &self,
-        identity: &Identity,
+        identity: &NodeIdentity,
         address: &NodeAddress,
-        report: impl Fn() -> Report + Send + 'static,
-    ) -> Result<Heartbeat, Error> {
-        let sender = heartbeat::Sender {
-            members: self.0.members.as_ref().map(|members| members.separate(heartbeat::TRY_TIMEOUT)),
+        report: impl Fn() -> HeartbeatReport + Send + 'static,
+    ) -> Result<HeartbeatHandle, Error> {
+        let sender = heartbeat::HeartbeatSender {
+            members: self.0.members.as_ref().map(|members| members.fork(heartbeat::ATTEMPT_TIMEOUT)),
             identity: identity.clone(),
             address: address.clone(),
             report: Box::new(report),
@@ -324,8 +337,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The last error if no leader responds within `timeout`.
-    pub async fn status(&self, limit: Duration) -> Result<pb::MetadataStatusResponse, Error> {
-        self.ask(limit, |member| async move { member.status(pb::MetadataStatusRequest {}).await }).await
+    pub async fn status(&self, timeout: Duration) -> Result<pb::MetadataStatusResponse, Error> {
+        self.call_leader(timeout, |member| async move { member.status(pb::MetadataStatusRequest {}).await })
+            .await
     }
 
     /// Creates the cluster. The request goes only to the first metadata address.
@@ -333,12 +347,12 @@ impl Cluster {
     /// # Errors
     /// `Conflict` if a cluster already exists, `Invalid` for an invalid request, or the last error on
     /// timeout. Initialization may still complete after a timeout, in which case a retry returns `Conflict`.
-    pub async fn init(&self, request: pb::InitRequest, limit: Duration) -> Result<pb::InitResponse, Error> {
-        let ask = |member: Arc<dyn Metadata>| {
+    pub async fn init(&self, request: pb::InitRequest, timeout: Duration) -> Result<pb::InitResponse, Error> {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.init(request).await }
         };
-        self.members()?.first().call_patiently(limit, limit, ask).await
+        self.members()?.first_member_only().call_with_attempt_timeout(timeout, timeout, rpc).await
     }
 
     /// Starts or cancels the drain of a node. Repeat the call to poll its progress.
@@ -350,9 +364,9 @@ impl Cluster {
     pub async fn drain(
         &self,
         request: pb::DrainRequest,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<pb::DrainResponse, Error> {
-        self.ask(limit, |member| async move { member.drain(request).await }).await
+        self.call_leader(timeout, |member| async move { member.drain(request).await }).await
     }
 
     /// Declares an unreachable node permanently lost, so that its replicas are recreated on other nodes
@@ -361,8 +375,9 @@ impl Cluster {
     /// # Errors
     /// `NotFound` for an unknown node, `Conflict` if the node is alive, or the last error if no leader
     /// responds within `timeout`.
-    pub async fn gone(&self, node: NodeId, limit: Duration) -> Result<pb::GoneResponse, Error> {
-        self.ask(limit, |member| async move { member.gone(pb::GoneRequest { node: node.0 }).await }).await
+    pub async fn mark_gone(&self, node: NodeId, timeout: Duration) -> Result<pb::GoneResponse, Error> {
+        self.call_leader(timeout, |member| async move { member.gone(pb::GoneRequest { node: node.0 }).await })
+            .await
     }
 
     /// Changes the limit overrides of a tenant.
@@ -373,13 +388,13 @@ impl Cluster {
     pub async fn set_limits(
         &self,
         request: pb::SetLimitsRequest,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<pb::SetLimitsResponse, Error> {
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.set_limits(request).await }
         };
-        self.ask(limit, ask).await
+        self.call_leader(timeout, rpc).await
     }
 
     /// Creates, updates or revokes a token, and returns its resulting state.
@@ -390,26 +405,26 @@ impl Cluster {
     pub async fn set_credential(
         &self,
         request: pb::SetCredentialRequest,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<pb::Credential>, Error> {
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.set_credential(request).await }
         };
-        Ok(self.ask(limit, ask).await?.credential)
+        Ok(self.call_leader(timeout, rpc).await?.credential)
     }
 
     /// Sends heartbeats for a process that need not be a node in the shard map, every few seconds until
     /// `shutdown` completes. `report` supplies the process's tenant and token usage.
-    pub async fn visit(
+    pub async fn run_stateless_heartbeat(
         &self,
         address: NodeAddress,
-        report: impl Fn() -> Report + Send,
-        stopped: impl Future<Output = ()> + Send,
+        report: impl Fn() -> HeartbeatReport + Send,
+        shutdown: impl Future<Output = ()> + Send,
     ) {
         let Some(members) = &self.0.members else { return };
-        let visitor = Visitor { members: members.separate(TRY_TIMEOUT), address };
-        visitor.run(|| self.map().cluster_id.clone(), report, stopped).await;
+        let sender = StatelessHeartbeatSender { members: members.fork(ATTEMPT_TIMEOUT), address };
+        sender.run(|| self.map().cluster_id.clone(), report, shutdown).await;
     }
 
     /// Adds a member to the metadata group or removes a member.
@@ -419,26 +434,26 @@ impl Cluster {
     pub async fn change_member(
         &self,
         request: pb::ChangeMemberRequest,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<pb::MemberStatus>, Error> {
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.change_member(request).await }
         };
-        Ok(self.members()?.call_patiently(limit, limit, ask).await?.members)
+        Ok(self.members()?.call_with_attempt_timeout(timeout, timeout, rpc).await?.members)
     }
 
-    async fn ask<T, F, Answer>(&self, limit: Duration, ask: F) -> Result<T, Error>
+    async fn call_leader<T, F, Fut>(&self, timeout: Duration, rpc: F) -> Result<T, Error>
     where
-        F: Fn(Arc<dyn Metadata>) -> Answer,
-        Answer: Future<Output = Result<T, Error>>,
+        F: Fn(Arc<dyn Metadata>) -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
     {
-        self.members()?.call(limit, ask).await
+        self.members()?.call(timeout, rpc).await
     }
 
-    fn members(&self) -> Result<&Members, Error> {
-        let none = || Error::new(ErrorKind::Unavailable, "a fixed map has no metadata service");
-        self.0.members.as_ref().ok_or_else(none)
+    fn members(&self) -> Result<&MemberClient, Error> {
+        let unavailable = || Error::new(ErrorKind::Unavailable, "a fixed shard map has no metadata service");
+        self.0.members.as_ref().ok_or_else(unavailable)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Conversions between the shard map and its protobuf messages.
 
-use tricord_model::{Credential, Epoch, LimitOverrides, NodeId, Right, ShardId};
+use tricord_model::{Epoch, LimitOverrides, NodeId, Permission, ShardId, TokenCredential};
 use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
@@ -39,9 +39,13 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         nodes: map.nodes.iter().map(node_to_proto).collect(),
         replicas: map.replicas,
         min_insync: map.min_insync,
-        limits: map.limits.iter().map(tenant_to_proto).collect(),
+        limits: map.limits.iter().map(tenant_limits_to_proto).collect(),
         format_level: map.format_level,
-        credentials: map.credentials.iter().map(|(name, of)| credential_to_proto(name, of)).collect(),
+        credentials: map
+            .credentials
+            .iter()
+            .map(|(name, credential)| credential_to_proto(name, credential))
+            .collect(),
         // Not part of the map. The metadata service sets it in watch responses.
         rules_revision: 0,
         restoring: map.restore.backup.clone(),
@@ -59,7 +63,7 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
     if shards.iter().enumerate().any(|(index, config)| config.shard.0 as usize != index) {
         return Err(Error::new(
             ErrorKind::Invalid,
-            "the shard map's shards are not numbered from 0 without a gap",
+            "invalid shard map: shards are not numbered consecutively from 0",
         ));
     }
     Ok(ShardMap {
@@ -69,7 +73,7 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
         nodes: map.nodes.into_iter().map(node_from_proto).collect::<Result<_, _>>()?,
         replicas: map.replicas,
         min_insync: map.min_insync,
-        limits: map.limits.into_iter().map(tenant_from_proto).collect(),
+        limits: map.limits.into_iter().map(tenant_limits_from_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.into_iter().map(credential_from_proto).collect(),
         restore: RestoreState {
@@ -83,12 +87,12 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
     })
 }
 
-fn tenant_to_proto((tenant, limits): (&String, &LimitOverrides)) -> pb::TenantLimits {
+fn tenant_limits_to_proto((tenant, limits): (&String, &LimitOverrides)) -> pb::TenantLimits {
     pb::TenantLimits { tenant: tenant.clone(), limits: Some(limits_to_proto(limits)) }
 }
 
-fn tenant_from_proto(of: pb::TenantLimits) -> (String, LimitOverrides) {
-    (of.tenant, limits_from_proto(&of.limits.unwrap_or_default()))
+fn tenant_limits_from_proto(message: pb::TenantLimits) -> (String, LimitOverrides) {
+    (message.tenant, limits_from_proto(&message.limits.unwrap_or_default()))
 }
 
 /// Generates the conversions between `LimitOverrides` and its protobuf message, which have the same fields.
@@ -115,12 +119,12 @@ limits! {
 
 /// Converts a token to protobuf.
 #[must_use]
-pub fn credential_to_proto(name: &str, of: &Credential) -> pb::Credential {
-    let secrets = of.secrets.iter();
+pub fn credential_to_proto(name: &str, credential: &TokenCredential) -> pb::Credential {
+    let secrets = credential.secrets.iter();
     pb::Credential {
         name: name.to_owned(),
-        tenants: of.tenants.iter().cloned().collect(),
-        rights: of.rights.iter().map(|right| right.as_str().to_owned()).collect(),
+        tenants: credential.tenants.iter().cloned().collect(),
+        rights: credential.rights.iter().map(|right| right.as_str().to_owned()).collect(),
         secrets: secrets
             .map(|(sha256, made_s)| pb::Secret { sha256: sha256.clone(), made_s: *made_s })
             .collect(),
@@ -130,13 +134,13 @@ pub fn credential_to_proto(name: &str, of: &Credential) -> pb::Credential {
 /// Converts a token from protobuf and returns it with its name. Permissions that this version does not
 /// recognize are dropped, so they grant nothing.
 #[must_use]
-pub fn credential_from_proto(of: pb::Credential) -> (String, Credential) {
-    let credential = Credential {
-        tenants: of.tenants.into_iter().collect(),
-        rights: of.rights.iter().filter_map(|name| Right::from_name(name)).collect(),
-        secrets: of.secrets.into_iter().map(|secret| (secret.sha256, secret.made_s)).collect(),
+pub fn credential_from_proto(message: pb::Credential) -> (String, TokenCredential) {
+    let credential = TokenCredential {
+        tenants: message.tenants.into_iter().collect(),
+        rights: message.rights.iter().filter_map(|name| Permission::from_name(name)).collect(),
+        secrets: message.secrets.into_iter().map(|secret| (secret.sha256, secret.made_s)).collect(),
     };
-    (of.name, credential)
+    (message.name, credential)
 }
 
 fn node_to_proto(node: &NodeInfo) -> pb::NodeInfo {
@@ -178,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_map_survives_the_wire() {
+    fn shard_map_round_trips() {
         let config = ShardConfig {
             shard: ShardId(0),
             epoch: Epoch(7),
@@ -203,9 +207,9 @@ mod tests {
             alive: true,
             draining: true,
         };
-        let credential = Credential {
+        let credential = TokenCredential {
             tenants: ["shop".to_owned()].into(),
-            rights: [Right::Write].into(),
+            rights: [Permission::Write].into(),
             secrets: [("ab".to_owned(), 7)].into(),
         };
         let map = ShardMap {
@@ -225,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_unknown_roles_are_refused() {
+    fn rejects_shard_gaps_and_unknown_roles() {
         let gap = pb::ShardMap {
             shards: vec![pb::ShardConfig { shard: 1, ..Default::default() }],
             ..Default::default()
@@ -235,7 +239,7 @@ mod tests {
             address: Some(pb::NodeAddress { role: "king".into(), ..Default::default() }),
             ..Default::default()
         };
-        let odd = pb::ShardMap { nodes: vec![node], ..Default::default() };
-        assert_eq!(map_from_proto(odd).unwrap_err().message, "unknown node role \"king\"");
+        let unknown_role = pb::ShardMap { nodes: vec![node], ..Default::default() };
+        assert_eq!(map_from_proto(unknown_role).unwrap_err().message, "unknown node role \"king\"");
     }
 }

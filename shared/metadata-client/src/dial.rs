@@ -18,7 +18,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Factory of clients for `host:port` addresses. A client connects lazily, on its first request.
-pub trait Dial: Send + Sync + 'static {
+pub trait Dialer: Send + Sync + 'static {
     /// Creates a client for the metadata member at `address`.
     ///
     /// # Errors
@@ -34,15 +34,15 @@ pub trait Dial: Send + Sync + 'static {
 
 /// Dialer for gRPC over TCP.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Tcp;
+pub struct TcpDialer;
 
-impl Dial for Tcp {
+impl Dialer for TcpDialer {
     fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error> {
-        Ok(Arc::new(RemoteMetadata::new(channel(address)?)))
+        Ok(Arc::new(RemoteMetadata::new(lazy_channel(address)?)))
     }
 
     fn data_node(&self, address: &str) -> Result<Arc<dyn DataNode>, Error> {
-        Ok(Arc::new(RemoteDataNode::new(channel(address)?)))
+        Ok(Arc::new(RemoteDataNode::new(lazy_channel(address)?)))
     }
 }
 
@@ -51,15 +51,16 @@ impl Dial for Tcp {
 ///
 /// # Errors
 /// `Invalid` if the address is not `host:port`, or `Internal` if called outside a runtime.
-pub fn channel(address: &str) -> Result<Channel, Error> {
-    let invalid =
-        |why: String| Error::new(ErrorKind::Invalid, format!("address {address:?} is not host:port: {why}"));
-    let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("no port".into()))?;
+pub fn lazy_channel(address: &str) -> Result<Channel, Error> {
+    let invalid = |reason: String| {
+        Error::new(ErrorKind::Invalid, format!("address {address:?} is not host:port: {reason}"))
+    };
+    let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("missing port".into()))?;
     if host.is_empty() || port.parse::<u16>().is_err() {
-        return Err(invalid("no host or no port number".into()));
+        return Err(invalid("missing host or invalid port".into()));
     }
     if tokio::runtime::Handle::try_current().is_err() {
-        return Err(Error::internal("a channel needs a tokio runtime to live in"));
+        return Err(Error::internal("cannot create a gRPC channel outside a Tokio runtime"));
     }
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(error.to_string()))?;
@@ -71,37 +72,38 @@ pub fn channel(address: &str) -> Result<Channel, Error> {
         .keep_alive_while_idle(true);
     let port = port.parse().unwrap_or_default();
     let host: Arc<str> = host.into();
-    if OWN.read().is_none() {
+    if PEER_TLS.read().is_none() {
         return Ok(endpoint.connect_lazy());
     }
     Ok(endpoint.connect_with_connector_lazy(service_fn(move |_| {
         // Read the configuration for each connection, because certificates are rotated.
-        let (own, host) = (OWN.read().clone(), Arc::clone(&host));
+        let (tls, host) = (PEER_TLS.read().clone(), Arc::clone(&host));
         async move {
-            let own = own.ok_or_else(|| io::Error::other("there is no certificate any more"))?;
-            own.connect(&host, port).await.map(TokioIo::new)
+            let tls =
+                tls.ok_or_else(|| io::Error::other("the RPC client certificate is no longer configured"))?;
+            tls.connect(&host, port).await.map(TokioIo::new)
         }
     })))
 }
 
 /// TLS configuration for outgoing internal RPC, or `None` if RPC is unencrypted.
-static OWN: RwLock<Option<PeerTls>> = RwLock::new(None);
+static PEER_TLS: RwLock<Option<PeerTls>> = RwLock::new(None);
 
 /// Sets the TLS configuration for new internal RPC connections. Call it before creating the first channel,
 /// because earlier channels stay unencrypted, and again when certificates are rotated.
-pub fn call_with(own: PeerTls) {
-    *OWN.write() = Some(own);
+pub fn set_peer_tls(tls: PeerTls) {
+    *PEER_TLS.write() = Some(tls);
 }
 
 /// Dialer that calls the metadata member in this process directly and data nodes over TCP.
-pub(crate) struct LocalMetadata(pub(crate) Arc<dyn Metadata>);
+pub(crate) struct LocalMetadataDialer(pub(crate) Arc<dyn Metadata>);
 
-impl Dial for LocalMetadata {
+impl Dialer for LocalMetadataDialer {
     fn metadata(&self, _address: &str) -> Result<Arc<dyn Metadata>, Error> {
         Ok(self.0.clone())
     }
 
     fn data_node(&self, address: &str) -> Result<Arc<dyn DataNode>, Error> {
-        Tcp.data_node(address)
+        TcpDialer.data_node(address)
     }
 }

@@ -11,23 +11,23 @@ use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use crate::identity::Identity;
-use crate::members::Members;
-use crate::metrics::Metrics;
+use crate::identity::NodeIdentity;
+use crate::members::MemberClient;
+use crate::metrics::ClientMetrics;
 use crate::{CredentialUse, NodeAddress, ReplicaReport, TenantUse};
 
 /// Timeout for a heartbeat to one member. It is much shorter than the lease, which leaves time to try another
 /// member.
-pub(crate) const TRY_TIMEOUT: Duration = Duration::from_millis(700);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Heartbeat interval until the first response specifies the lease duration.
-const FIRST_INTERVAL: Duration = Duration::from_millis(500);
+const INITIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for the final heartbeat, which announces that the node is shutting down.
-const GOODBYE: Duration = Duration::from_secs(1);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that a process reports in each heartbeat. Stateless roles leave the storage fields at their
 /// defaults.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct HeartbeatReport {
     /// The status of each replica on the node.
     pub replicas: Vec<ReplicaReport>,
     /// Bytes used by the data directory.
@@ -47,99 +47,100 @@ pub struct Report {
 
 /// Handle to the heartbeat thread. Dropping it stops the heartbeats without deregistering, so the node is
 /// considered dead only when its lease expires.
-pub struct Heartbeat {
-    stop: oneshot::Sender<Stop>,
+pub struct HeartbeatHandle {
+    stop: oneshot::Sender<GracefulStop>,
     done: oneshot::Receiver<()>,
 }
 
 /// Signal to deregister before stopping. If the sender is dropped instead, the lease is left to expire.
-struct Stop;
+struct GracefulStop;
 
-impl Heartbeat {
+impl HeartbeatHandle {
     /// Stops the heartbeats and deregisters, so that the cluster does not wait for the lease to expire. Takes
     /// at most one second.
     pub async fn stop(self) {
         // These fail only if the thread has already exited.
-        let _ = self.stop.send(Stop);
+        let _ = self.stop.send(GracefulStop);
         let _ = self.done.await;
     }
 }
 
 /// The state of the heartbeat thread.
-pub(crate) struct Sender {
-    pub(crate) members: Option<Members>,
-    pub(crate) identity: Identity,
+pub(crate) struct HeartbeatSender {
+    pub(crate) members: Option<MemberClient>,
+    pub(crate) identity: NodeIdentity,
     pub(crate) address: NodeAddress,
-    pub(crate) report: Box<dyn Fn() -> Report + Send>,
-    pub(crate) metrics: Metrics,
+    pub(crate) report: Box<dyn Fn() -> HeartbeatReport + Send>,
+    pub(crate) metrics: ClientMetrics,
 }
 
-impl Sender {
+impl HeartbeatSender {
     /// Spawns the heartbeat thread.
-    pub(crate) fn start(self) -> Result<Heartbeat, Error> {
-        let (stop, stopped) = oneshot::channel();
-        let (ended, done) = oneshot::channel();
+    pub(crate) fn start(self) -> Result<HeartbeatHandle, Error> {
+        let (stop, stop_receiver) = oneshot::channel();
+        let (done_sender, done) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| Error::internal(format!("cannot start the heartbeat thread: {error}")))?;
-        let body = move || {
-            runtime.block_on(self.run(stopped));
-            let _ = ended.send(());
+        let thread_main = move || {
+            runtime.block_on(self.run(stop_receiver));
+            let _ = done_sender.send(());
         };
         thread::Builder::new()
             .name("heartbeat".into())
-            .spawn(body)
+            .spawn(thread_main)
             .map_err(|error| Error::internal(format!("cannot start the heartbeat thread: {error}")))?;
-        Ok(Heartbeat { stop, done })
+        Ok(HeartbeatHandle { stop, done })
     }
 
-    async fn run(self, mut stopped: oneshot::Receiver<Stop>) {
+    async fn run(self, mut stop_receiver: oneshot::Receiver<GracefulStop>) {
         // A fixed shard map has no metadata service to send heartbeats to.
         let Some(members) = &self.members else {
-            let _ = stopped.await;
+            let _ = stop_receiver.await;
             return;
         };
-        let mut interval = FIRST_INTERVAL;
-        let mut failing = false;
-        let goodbye = loop {
+        let mut interval = INITIAL_INTERVAL;
+        let mut is_failing = false;
+        let is_graceful = loop {
             // The timeout keeps the loop running while no member responds.
-            let beat = members.call(interval * 2, |member| self.beat(member, false));
+            let heartbeat = members.call(interval * 2, |member| self.send_heartbeat(member, false));
             let result = tokio::select! {
-                end = &mut stopped => break end.is_ok(),
-                result = beat => result,
+                end = &mut stop_receiver => break end.is_ok(),
+                result = heartbeat => result,
             };
             match result {
-                Ok(answer) => {
+                Ok(response) => {
                     self.metrics.heartbeats.inc();
-                    interval = Duration::from_millis((answer.lease_ms / 3).clamp(50, 10_000));
+                    interval = Duration::from_millis((response.lease_ms / 3).clamp(50, 10_000));
                 }
                 Err(ref error) => {
                     self.metrics.heartbeat_failures.inc();
-                    if !failing {
-                        tracing::warn!(%error, "no metadata member takes this node's heartbeats");
+                    if !is_failing {
+                        tracing::warn!(%error, "heartbeats to the metadata service are failing");
                     }
                 }
             }
-            if failing && result.is_ok() {
-                tracing::info!("metadata takes this node's heartbeats again");
+            if is_failing && result.is_ok() {
+                tracing::info!("heartbeats to the metadata service recovered");
             }
-            failing = result.is_err();
-            if let Ok(end) = timeout(interval, &mut stopped).await {
+            is_failing = result.is_err();
+            if let Ok(end) = timeout(interval, &mut stop_receiver).await {
                 break end.is_ok();
             }
         };
-        if goodbye {
-            let sent = members.call(GOODBYE, |member| self.beat(member, true));
-            if let Err(error) =
-                timeout(GOODBYE, sent).await.unwrap_or_else(|_| Err(Error::internal("no answer")))
+        if is_graceful {
+            let deregister = members.call(DEREGISTER_TIMEOUT, |member| self.send_heartbeat(member, true));
+            if let Err(error) = timeout(DEREGISTER_TIMEOUT, deregister)
+                .await
+                .unwrap_or_else(|_| Err(Error::internal("request timeout")))
             {
-                tracing::debug!(%error, "metadata did not take the goodbye");
+                tracing::debug!(%error, "cannot deregister from the metadata service");
             }
         }
     }
 
-    async fn beat(
+    async fn send_heartbeat(
         &self,
         member: Arc<dyn tricord_wire::Metadata>,
         leaving: bool,
@@ -164,9 +165,9 @@ impl Sender {
             // The node was removed while it was unreachable. Register again with the same identity.
             Err(error) if error.kind == ErrorKind::NotFound && !leaving => {
                 member.register(self.identity.register_request(&self.address)).await?;
-                Err(Error::new(ErrorKind::Unavailable, "registered again, the next heartbeat counts"))
+                Err(Error::new(ErrorKind::Unavailable, "node was re-registered; retry the heartbeat"))
             }
-            answer => answer,
+            response => response,
         }
     }
 }

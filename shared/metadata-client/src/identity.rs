@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::{NodeAddress, RegisterRequest};
 
-const FILE: &str = "identity.json";
+const FILE_NAME: &str = "identity.json";
 
 /// An error reading or writing the identity file.
 #[derive(Debug, thiserror::Error)]
@@ -27,9 +27,10 @@ pub enum IdentityError {
     },
     /// The file cannot be parsed.
     #[error(
-        "identity file {path} is damaged ({reason}); restore it, or empty the data directory to join as a new node"
+        "identity file {path} is corrupt ({reason}); restore it, or empty the data directory to join as \
+         a new node"
     )]
-    Damaged {
+    Corrupt {
         /// Path of the identity file.
         path: PathBuf,
         /// The parse error.
@@ -39,7 +40,7 @@ pub enum IdentityError {
 
 /// The persistent identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// The ID that the metadata service assigned, or 0 before registration.
     pub node_id: NodeId,
     /// The cluster that the node belongs to. Empty before registration.
@@ -48,10 +49,10 @@ pub struct Identity {
     pub token: String,
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Generates a new, unregistered identity.
     #[must_use]
-    pub fn mint() -> Self {
+    pub fn generate() -> Self {
         Self { node_id: NodeId(0), cluster_id: String::new(), token: uuid::Uuid::new_v4().to_string() }
     }
 
@@ -76,7 +77,7 @@ impl Identity {
     /// # Errors
     /// Fails if the file cannot be read or parsed.
     pub fn load(dir: &Path) -> Result<Option<Self>, IdentityError> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -84,18 +85,18 @@ impl Identity {
         };
         serde_json::from_slice(&bytes)
             .map(Some)
-            .map_err(|error| IdentityError::Damaged { path, reason: error.to_string() })
+            .map_err(|error| IdentityError::Corrupt { path, reason: error.to_string() })
     }
 
     /// Reads the identity from a data directory, or generates and stores a new identity if there is none.
     ///
     /// # Errors
     /// Same as [`NodeIdentity::load`] and [`NodeIdentity::store`].
-    pub fn load_or_mint(dir: &Path) -> Result<Self, IdentityError> {
+    pub fn load_or_generate(dir: &Path) -> Result<Self, IdentityError> {
         if let Some(identity) = Self::load(dir)? {
             return Ok(identity);
         }
-        let identity = Self::mint();
+        let identity = Self::generate();
         identity.store(dir)?;
         Ok(identity)
     }
@@ -106,7 +107,7 @@ impl Identity {
     /// # Errors
     /// Fails if the directory or file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), IdentityError> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let write = || {
             fs::create_dir_all(dir)?;
             tricord_files::replace(&path, &serde_json::to_vec_pretty(self)?)
@@ -120,21 +121,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_token_stays() {
+    fn identity_persists_across_loads() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("deep/er");
-        let minted = Identity::load_or_mint(&dir).unwrap();
-        assert!(!minted.is_registered());
-        assert_eq!(Identity::load_or_mint(&dir).unwrap(), minted);
-        let registered = Identity { node_id: NodeId(4), cluster_id: "c".into(), ..minted };
+        let generated = NodeIdentity::load_or_generate(&dir).unwrap();
+        assert!(!generated.is_registered());
+        assert_eq!(NodeIdentity::load_or_generate(&dir).unwrap(), generated);
+        let registered = NodeIdentity { node_id: NodeId(4), cluster_id: "c".into(), ..generated };
         registered.store(&dir).unwrap();
-        assert_eq!(Identity::load(&dir).unwrap().unwrap(), registered);
+        assert_eq!(NodeIdentity::load(&dir).unwrap().unwrap(), registered);
     }
 
     #[test]
-    fn a_damaged_file_is_not_taken_for_a_new_node() {
+    fn rejects_corrupt_identity_file() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(FILE), b"{\"node_id\":").unwrap();
-        assert!(matches!(Identity::load_or_mint(dir.path()), Err(IdentityError::Damaged { .. })));
+        fs::write(dir.path().join(FILE_NAME), b"{\"node_id\":").unwrap();
+        assert!(matches!(NodeIdentity::load_or_generate(dir.path()), Err(IdentityError::Corrupt { .. })));
     }
 }

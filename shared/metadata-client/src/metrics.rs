@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 
 /// Metrics shared by the shard map watch, the RPC callers and the heartbeat thread.
 #[derive(Clone, Default)]
-pub(crate) struct Metrics {
+pub(crate) struct ClientMetrics {
     pub(crate) map_age_seconds: Gauge<f64, AtomicU64>,
     pub(crate) map_version: Gauge,
     pub(crate) retries: Counter,
@@ -16,7 +16,7 @@ pub(crate) struct Metrics {
     pub(crate) heartbeat_failures: Counter,
 }
 
-impl Metrics {
+impl ClientMetrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let mut add = |name: &str, help: &str, metric: Gauge| registry.register(name, help, metric);
         add(
@@ -26,16 +26,20 @@ impl Metrics {
         );
         registry.register(
             "tricord_metadata_client_map_age_seconds",
-            "Time since metadata last confirmed the shard map in use",
+            "Time since the metadata service last confirmed the shard map in use",
             self.map_age_seconds.clone(),
         );
         let mut add =
             |name: &str, help: &str, metric: &Counter| registry.register(name, help, metric.clone());
-        add("tricord_metadata_client_retries", "Calls to metadata that were tried again", &self.retries);
-        add("tricord_metadata_client_heartbeats", "Heartbeats that metadata took", &self.heartbeats);
+        add("tricord_metadata_client_retries", "Retried calls to the metadata service", &self.retries);
+        add(
+            "tricord_metadata_client_heartbeats",
+            "Heartbeats that the metadata service accepted",
+            &self.heartbeats,
+        );
         add(
             "tricord_metadata_client_heartbeat_failures",
-            "Heartbeats that no metadata member took",
+            "Heartbeats that no metadata member accepted",
             &self.heartbeat_failures,
         );
     }

@@ -10,30 +10,30 @@ use tricord_model::NodeId;
 use tricord_routing::ShardMap;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
-use crate::dial::Dial;
+use crate::dial::Dialer;
 
 /// Cache of data node clients by node ID.
-pub(crate) struct Nodes {
-    dial: Arc<dyn Dial>,
+pub(crate) struct DataNodeClients {
+    dialer: Arc<dyn Dialer>,
     /// The runtime that drives the connections, regardless of which thread first requests a client.
     runtime: Option<Handle>,
-    state: Mutex<State>,
+    state: Mutex<ClientCache>,
 }
 
 #[derive(Default)]
-struct State {
+struct ClientCache {
     local: HashMap<NodeId, Arc<dyn DataNode>>,
-    remote: HashMap<NodeId, Remote>,
+    remote: HashMap<NodeId, RemoteClient>,
 }
 
-struct Remote {
+struct RemoteClient {
     address: String,
     client: Arc<dyn DataNode>,
 }
 
-impl Nodes {
-    pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, runtime: Handle::try_current().ok(), state: Mutex::default() }
+impl DataNodeClients {
+    pub(crate) fn new(dialer: Arc<dyn Dialer>) -> Self {
+        Self { dialer, runtime: Handle::try_current().ok(), state: Mutex::default() }
     }
 
     pub(crate) fn set_local(&self, node: NodeId, service: Arc<dyn DataNode>) {
@@ -57,10 +57,10 @@ impl Nodes {
         if let Some(remote) = state.remote.get(&node).filter(|remote| remote.address == address) {
             return Ok(remote.client.clone());
         }
-        let _inside = self.runtime.as_ref().map(Handle::enter);
-        let client = self.dial.data_node(address)?;
-        state.remote.retain(|known, _| map.node(*known).is_some());
-        state.remote.insert(node, Remote { address: address.to_owned(), client: client.clone() });
+        let _runtime_guard = self.runtime.as_ref().map(Handle::enter);
+        let client = self.dialer.data_node(address)?;
+        state.remote.retain(|id, _| map.node(*id).is_some());
+        state.remote.insert(node, RemoteClient { address: address.to_owned(), client: client.clone() });
         Ok(client)
     }
 }

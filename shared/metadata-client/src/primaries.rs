@@ -17,14 +17,14 @@ use tricord_routing::ShardMap;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
-use crate::Cluster;
+use crate::ClusterHandle;
 use crate::backoff::retry_delays;
 
 /// Initial retry backoff. It doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Approximate size limit of one message to a node. A larger part is sent in a message of its own.
-const MESSAGE_BYTES: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A type of request to primaries. It defines the RPC to send and how to handle failures.
 pub trait PrimaryRequest: Sync {
@@ -34,28 +34,28 @@ pub trait PrimaryRequest: Sync {
     -> impl Future<Output = Result<pb::WriteResponse, Error>> + Send;
 
     /// Decides how to handle the failure of a shard.
-    fn on_failure(&self, error: &Error) -> OnFailure {
-        if may_pass(error) { OnFailure::Retry } else { OnFailure::GiveUp }
+    fn on_failure(&self, error: &Error) -> FailureAction {
+        if is_transient(error) { FailureAction::Retry } else { FailureAction::FailShard }
     }
 
     /// Called before a shard is retried after the given error.
-    fn retrying(&self, _error: &Error) {}
+    fn on_retry(&self, _error: &Error) {}
 }
 
 /// The action to take when a shard's part of a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnFailure {
+pub enum FailureAction {
     /// Retry the shard.
     Retry,
     /// Fail this shard, but keep retrying the other shards.
-    GiveUp,
+    FailShard,
     /// Fail this shard and stop retrying all other shards.
-    Stop,
+    FailRequest,
 }
 
 /// Returns whether a retry of the same request may succeed.
 #[must_use]
-pub fn may_pass(error: &Error) -> bool {
+pub fn is_transient(error: &Error) -> bool {
     // `NotFound` means that the node is no longer in the shard map, and the next map names its replacement.
     error.retryable() || error.kind == ErrorKind::NotFound
 }
@@ -90,24 +90,24 @@ impl PrimaryMessage {
     /// node's default timeout.
     #[must_use]
     pub fn timeout_ms(&self) -> u64 {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        (left.as_millis() as u64).max(1)
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        (remaining.as_millis() as u64).max(1)
     }
 
     /// Awaits `call` until the deadline.
     ///
     /// # Errors
     /// The error of `call`, or `Timeout`.
-    pub async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let answer = timeout_at(self.deadline, call).await;
-        answer.unwrap_or_else(|_| Err(Error::new(ErrorKind::Timeout, "no answer in time")))
+    pub async fn with_deadline<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let result = timeout_at(self.deadline, call).await;
+        result.unwrap_or_else(|_| Err(Error::new(ErrorKind::Timeout, "request timed out")))
     }
 }
 
 /// A shard that was not acknowledged, with its payload and error.
-type Failed = (ShardId, Bytes, Error);
+type FailedShard = (ShardId, Bytes, Error);
 
-impl Cluster {
+impl ClusterHandle {
     /// Sends each part to the primary of its shard, and returns the counts or the error for each shard.
     /// `parts` must contain at most one part per shard. A shard that is still failing at the deadline reports
     /// its last error.
@@ -117,32 +117,32 @@ impl Cluster {
         parts: Vec<(ShardId, Bytes)>,
         deadline: Instant,
     ) -> BTreeMap<ShardId, Result<pb::WriteCounts, Error>> {
-        let mut answers = BTreeMap::new();
+        let mut outcomes = BTreeMap::new();
         let (mut pending, mut delays) = (parts, retry_delays(MIN_BACKOFF, MAX_BACKOFF));
         loop {
-            let mut changed = self.changed();
-            let map = changed.borrow_and_update().clone();
-            let failed = self.try_primaries(request, map, pending, deadline, &mut answers).await;
-            let (mut again, mut is_over) = (Vec::new(), false);
+            let mut map_updates = self.subscribe();
+            let map = map_updates.borrow_and_update().clone();
+            let failed = self.try_primaries(request, map, pending, deadline, &mut outcomes).await;
+            let (mut retries, mut should_stop) = (Vec::new(), false);
             for (shard, body, error) in failed {
                 match request.on_failure(&error) {
-                    OnFailure::Retry => again.push((shard, body, error)),
-                    verdict => {
-                        is_over |= verdict == OnFailure::Stop;
-                        answers.insert(shard, Err(error));
+                    FailureAction::Retry => retries.push((shard, body, error)),
+                    action => {
+                        should_stop |= action == FailureAction::FailRequest;
+                        outcomes.insert(shard, Err(error));
                     }
                 }
             }
-            let wait = delays.next().unwrap_or(MAX_BACKOFF);
-            if again.is_empty() || is_over || Instant::now() + wait >= deadline {
-                answers.extend(again.into_iter().map(|(shard, _, error)| (shard, Err(error))));
-                return answers;
+            let delay = delays.next().unwrap_or(MAX_BACKOFF);
+            if retries.is_empty() || should_stop || Instant::now() + delay >= deadline {
+                outcomes.extend(retries.into_iter().map(|(shard, _, error)| (shard, Err(error))));
+                return outcomes;
             }
-            again.iter().for_each(|(_, _, error)| request.retrying(error));
+            retries.iter().for_each(|(_, _, error)| request.on_retry(error));
             // A new shard map ends the backoff early. The minimum delay prevents a busy loop.
-            sleep(wait / 4).await;
-            let _ = timeout(wait - wait / 4, changed.changed()).await;
-            pending = again.into_iter().map(|(shard, body, _)| (shard, body)).collect();
+            sleep(delay / 4).await;
+            let _ = timeout(delay - delay / 4, map_updates.changed()).await;
+            pending = retries.into_iter().map(|(shard, body, _)| (shard, body)).collect();
         }
     }
 
@@ -153,9 +153,9 @@ impl Cluster {
         map: Arc<ShardMap>,
         parts: Vec<(ShardId, Bytes)>,
         deadline: Instant,
-        answers: &mut BTreeMap<ShardId, Result<pb::WriteCounts, Error>>,
-    ) -> Vec<Failed> {
-        let (messages, mut failed) = by_node(&map, parts);
+        outcomes: &mut BTreeMap<ShardId, Result<pb::WriteCounts, Error>>,
+    ) -> Vec<FailedShard> {
+        let (messages, mut failed) = group_by_primary(&map, parts);
         let calls = messages.into_iter().map(|(node, parts)| {
             let map = map.clone();
             async move {
@@ -164,22 +164,22 @@ impl Cluster {
                     Err(error) => return (parts, Err(error)),
                 };
                 let message = PrimaryMessage { node, service, map, parts, deadline };
-                let answer = request.send(&message).await;
-                (message.parts, answer)
+                let response = request.send(&message).await;
+                (message.parts, response)
             }
         });
-        for (parts, answer) in join_all(calls).await {
-            let mut results = answer.map(|answer| {
-                answer.shards.into_iter().map(|result| (result.shard, result)).collect::<BTreeMap<_, _>>()
+        for (parts, response) in join_all(calls).await {
+            let mut results = response.map(|response| {
+                response.shards.into_iter().map(|result| (result.shard, result)).collect::<BTreeMap<_, _>>()
             });
             for ShardPart { shard, body, .. } in parts {
                 let result = match &mut results {
-                    Ok(results) => results.remove(&shard.0).ok_or_else(no_answer),
+                    Ok(results) => results.remove(&shard.0).ok_or_else(missing_result_error),
                     Err(error) => Err(error.clone()),
                 };
                 match result {
                     Ok(pb::ShardWriteResult { failure: None, counts, .. }) => {
-                        answers.insert(shard, Ok(counts.unwrap_or_default()));
+                        outcomes.insert(shard, Ok(counts.unwrap_or_default()));
                     }
                     Ok(pb::ShardWriteResult { failure: Some(failure), .. }) => {
                         failed.push((shard, body, failure.into()));
@@ -192,26 +192,29 @@ impl Cluster {
     }
 }
 
-fn no_answer() -> Error {
-    Error::internal("the data node did not answer for it")
+fn missing_result_error() -> Error {
+    Error::internal("the data node's response has no result for the shard")
 }
 
 /// Batches parts by primary into messages of limited size. Also returns the parts whose shard has no primary.
-fn by_node(map: &ShardMap, parts: Vec<(ShardId, Bytes)>) -> (Vec<(NodeId, Vec<ShardPart>)>, Vec<Failed>) {
+fn group_by_primary(
+    map: &ShardMap,
+    parts: Vec<(ShardId, Bytes)>,
+) -> (Vec<(NodeId, Vec<ShardPart>)>, Vec<FailedShard>) {
     let mut messages: BTreeMap<NodeId, Vec<(usize, Vec<ShardPart>)>> = BTreeMap::new();
     let mut unplaced = Vec::new();
     for (shard, body) in parts {
-        let placed = map.shard(shard).and_then(|config| Some((config.primary?, config.epoch)));
-        let Some((node, epoch)) = placed else {
-            unplaced.push((shard, body, Error::new(ErrorKind::Unavailable, "it has no primary")));
+        let primary = map.shard(shard).and_then(|config| Some((config.primary?, config.epoch)));
+        let Some((node, epoch)) = primary else {
+            unplaced.push((shard, body, Error::new(ErrorKind::Unavailable, "the shard has no primary")));
             continue;
         };
         let size = body.len();
         let part = ShardPart { shard, epoch, body };
         let messages = messages.entry(node).or_default();
-        match messages.last_mut().filter(|(filled, _)| filled + size <= MESSAGE_BYTES) {
-            Some((filled, parts)) => {
-                *filled += size;
+        match messages.last_mut().filter(|(message_bytes, _)| message_bytes + size <= MAX_MESSAGE_BYTES) {
+            Some((message_bytes, parts)) => {
+                *message_bytes += size;
                 parts.push(part);
             }
             None => messages.push((size, vec![part])),

@@ -11,59 +11,65 @@ use tricord_routing::ShardMap;
 use tricord_wire::Error;
 
 /// Time without a response before the first warning is logged. A leader election takes less time.
-const TELL_AFTER: Duration = Duration::from_secs(4);
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(4);
 /// Interval between repeated warnings.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Tracks whether the metadata service is reachable and logs changes.
-pub(crate) struct Reach(Mutex<State>);
+pub(crate) struct ConnectivityTracker(Mutex<ConnectivityState>);
 
-struct State {
+struct ConnectivityState {
     /// The last error of each address since the last successful response.
-    failed: BTreeMap<String, String>,
+    errors: BTreeMap<String, String>,
     /// Time of the last successful response, or of startup if there was none.
-    since: Instant,
-    told: Option<Instant>,
+    last_success: Instant,
+    last_warning: Option<Instant>,
     /// The cluster ID of the current shard map. Empty until the first map arrives.
     cluster_id: String,
 }
 
-impl Default for Reach {
+impl Default for ConnectivityTracker {
     fn default() -> Self {
-        let state =
-            State { failed: BTreeMap::new(), since: Instant::now(), told: None, cluster_id: String::new() };
+        let state = ConnectivityState {
+            errors: BTreeMap::new(),
+            last_success: Instant::now(),
+            last_warning: None,
+            cluster_id: String::new(),
+        };
         Self(Mutex::new(state))
     }
 }
 
-impl Reach {
+impl ConnectivityTracker {
     /// Records that a member sent or confirmed the shard map.
-    pub(crate) fn answered(&self, address: &str, map: &ShardMap) {
+    pub(crate) fn record_success(&self, address: &str, map: &ShardMap) {
         let mut state = self.0.lock();
         if state.cluster_id != map.cluster_id {
             state.cluster_id.clone_from(&map.cluster_id);
             tracing::info!(cluster = map.cluster_id, metadata = address, "following the cluster's shard map");
-        } else if state.told.is_some() {
-            tracing::info!(metadata = address, "metadata answers again");
+        } else if state.last_warning.is_some() {
+            tracing::info!(metadata = address, "metadata service is reachable again");
         }
-        state.failed.clear();
-        state.since = Instant::now();
-        state.told = None;
+        state.errors.clear();
+        state.last_success = Instant::now();
+        state.last_warning = None;
     }
 
     /// Records a failure to get the shard map from `address`, and logs a rate-limited warning.
-    pub(crate) fn failed(&self, address: &str, error: &Error) {
+    pub(crate) fn record_failure(&self, address: &str, error: &Error) {
         let mut state = self.0.lock();
-        state.failed.insert(address.to_owned(), error.message.clone());
-        let is_time =
-            state.told.map_or(state.since.elapsed() > TELL_AFTER, |told| told.elapsed() > TELL_AGAIN);
-        if is_time {
-            state.told = Some(Instant::now());
-            let tried = state.tried();
+        state.errors.insert(address.to_owned(), error.message.clone());
+        let should_warn =
+            state.last_warning.map_or(state.last_success.elapsed() > FIRST_WARNING_DELAY, |last_warning| {
+                last_warning.elapsed() > WARNING_INTERVAL
+            });
+        if should_warn {
+            state.last_warning = Some(Instant::now());
+            let errors = state.format_errors();
             if state.cluster_id.is_empty() {
-                tracing::warn!("{}", no_map(&tried));
+                tracing::warn!("{}", no_map_message(&errors));
             } else {
-                tracing::warn!("no metadata member answers, the last shard map stays in use: {tried}");
+                tracing::warn!("no metadata member is reachable; using the last shard map: {errors}");
             }
         }
     }
@@ -72,26 +78,27 @@ impl Reach {
     pub(crate) fn check(&self) -> Result<(), String> {
         let state = self.0.lock();
         match state.cluster_id.is_empty() {
-            true => Err(no_map(&state.tried())),
+            true => Err(no_map_message(&state.format_errors())),
             false => Ok(()),
         }
     }
 }
 
-impl State {
-    fn tried(&self) -> String {
-        let tried = self.failed.iter().map(|(address, error)| format!("{address}: {error}"));
-        tried.collect::<Vec<_>>().join("; ")
+impl ConnectivityState {
+    fn format_errors(&self) -> String {
+        let errors = self.errors.iter().map(|(address, error)| format!("{address}: {error}"));
+        errors.collect::<Vec<_>>().join("; ")
     }
 }
 
-fn no_map(tried: &str) -> String {
-    match tried {
-        "" => "no shard map yet: the metadata members are being asked".to_owned(),
+fn no_map_message(errors: &str) -> String {
+    match errors {
+        "" => "no shard map yet: connecting to the metadata members".to_owned(),
         // The member runs in this process, so there is no configured address to check.
-        _ if tried.starts_with("local: ") => format!("no shard map yet: {}", &tried["local: ".len()..]),
+        _ if errors.starts_with("local: ") => format!("no shard map yet: {}", &errors["local: ".len()..]),
         _ => format!(
-            "no shard map yet, see that --metadata names the --rpc-listen of metadata members: {tried}"
+            "no shard map yet; check that --metadata lists the --rpc-listen addresses of the metadata \
+             members: {errors}"
         ),
     }
 }
@@ -103,15 +110,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_tried_is_said_until_a_map_comes() {
-        let reach = Reach::default();
-        assert!(reach.check().unwrap_err().contains("are being asked"));
-        reach.failed("a:1", &Error::new(ErrorKind::Unavailable, "connection refused"));
-        reach.failed("b:1", &Error::new(ErrorKind::Timeout, "no answer in time"));
-        let said = reach.check().unwrap_err();
-        assert!(said.ends_with("a:1: connection refused; b:1: no answer in time"), "{said}");
-        reach.answered("a:1", &ShardMap { cluster_id: "c".into(), ..ShardMap::default() });
-        reach.failed("a:1", &Error::new(ErrorKind::Unavailable, "connection refused"));
-        assert_eq!(reach.check(), Ok(()), "the last map stays in use");
+    fn reports_errors_until_first_map() {
+        let tracker = ConnectivityTracker::default();
+        assert!(tracker.check().unwrap_err().contains("connecting to the metadata members"));
+        tracker.record_failure("a:1", &Error::new(ErrorKind::Unavailable, "connection refused"));
+        tracker.record_failure("b:1", &Error::new(ErrorKind::Timeout, "request timed out"));
+        let message = tracker.check().unwrap_err();
+        assert!(message.ends_with("a:1: connection refused; b:1: request timed out"), "{message}");
+        tracker.record_success("a:1", &ShardMap { cluster_id: "c".into(), ..ShardMap::default() });
+        tracker.record_failure("a:1", &Error::new(ErrorKind::Unavailable, "connection refused"));
+        assert_eq!(tracker.check(), Ok(()), "the last map stays in use");
     }
 }

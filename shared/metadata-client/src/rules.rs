@@ -38,8 +38,8 @@ impl RuleKey {
     /// with the labels `group` and `namespace`.
     #[must_use]
     pub fn bucket(&self) -> u32 {
-        let names = [("group", &*self.group), ("namespace", &*self.namespace)];
-        tricord_routing::series_shard(&self.tenant, &Labels::from_pairs(names), RULE_BUCKETS).0
+        let labels = [("group", &*self.group), ("namespace", &*self.namespace)];
+        tricord_routing::series_shard(&self.tenant, &Labels::from_pairs(labels), RULE_BUCKETS).0
     }
 
     /// Converts the key to protobuf.
@@ -57,7 +57,7 @@ impl RuleKey {
     /// # Errors
     /// `Invalid` if the key is missing or its tenant name is invalid.
     pub fn from_proto(key: Option<pb::RuleKey>) -> Result<Self, Error> {
-        let key = key.ok_or_else(|| Error::new(ErrorKind::Invalid, "a group of rules without a name"))?;
+        let key = key.ok_or_else(|| Error::new(ErrorKind::Invalid, "missing rule group key"))?;
         Ok(Self::new(Tenant::new(&key.tenant)?, &key.namespace, &key.group))
     }
 }
@@ -101,20 +101,20 @@ impl RuleGroups {
     ///
     /// # Errors
     /// `Invalid` if the response contains an invalid key.
-    pub(crate) fn with(&self, news: pb::RuleGroupsResponse) -> Result<Self, Error> {
-        let mut groups = if news.whole { BTreeMap::new() } else { self.groups.clone() };
-        for key in news.removed {
+    pub(crate) fn with_changes(&self, response: pb::RuleGroupsResponse) -> Result<Self, Error> {
+        let mut groups = if response.whole { BTreeMap::new() } else { self.groups.clone() };
+        for key in response.removed {
             groups.remove(&RuleKey::from_proto(Some(key))?);
         }
-        for group in news.groups {
+        for group in response.groups {
             let key = RuleKey::from_proto(group.key)?;
             groups.insert(key, RuleGroup { revision: group.revision, text: group.text.into() });
         }
         let mut rulers: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
-        for ruler in news.rulers {
+        for ruler in response.rulers {
             rulers.entry(ruler.address).or_default().extend(ruler.buckets);
         }
-        Ok(Self { revision: news.revision, groups, rulers })
+        Ok(Self { revision: response.revision, groups, rulers })
     }
 }
 
@@ -139,33 +139,38 @@ impl RuleBuckets {
     }
 
     /// Returns all buckets whose lease is valid at `now`.
-    pub fn running(&self, now: Instant) -> impl Iterator<Item = (u32, RuleLease)> {
+    pub fn active_leases(&self, now: Instant) -> impl Iterator<Item = (u32, RuleLease)> {
         self.0.iter().map(|(bucket, lease)| (*bucket, *lease)).filter(move |(_, lease)| now < lease.until)
     }
 
     /// Lists the buckets for a lease request. Expired leases are included, because they prove that the leases
     /// of earlier owners have expired too.
     #[must_use]
-    pub fn held(&self) -> Vec<pb::RuleBucket> {
-        let held =
+    pub fn to_proto(&self) -> Vec<pb::RuleBucket> {
+        let convert =
             |(bucket, lease): (&u32, &RuleLease)| pb::RuleBucket { bucket: *bucket, epoch: lease.epoch };
-        self.0.iter().map(held).collect()
+        self.0.iter().map(convert).collect()
     }
 
     /// Returns the leases after applying `response`, whose request was sent at `sent_at`. A lease that is not
     /// renewed keeps its original expiry.
     #[must_use]
-    pub fn renewed(&self, answer: &pb::LeaseRulesResponse, sent: Instant) -> Self {
-        let until = sent + Duration::from_millis(answer.lease_ms);
+    pub fn with_renewal(&self, response: &pb::LeaseRulesResponse, sent_at: Instant) -> Self {
+        let until = sent_at + Duration::from_millis(response.lease_ms);
         let mut leases = self.0.clone();
-        leases.retain(|_, lease| sent < lease.until);
-        leases.extend(answer.buckets.iter().map(|of| (of.bucket, RuleLease { epoch: of.epoch, until })));
+        leases.retain(|_, lease| sent_at < lease.until);
+        leases.extend(
+            response
+                .buckets
+                .iter()
+                .map(|granted| (granted.bucket, RuleLease { epoch: granted.epoch, until })),
+        );
         Self(leases)
     }
 
     /// Returns whether both sets have the same buckets and epochs, ignoring expiry times.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.held() == other.held()
+    pub(crate) fn has_same_assignment(&self, other: &Self) -> bool {
+        self.to_proto() == other.to_proto()
     }
 }
 
@@ -178,48 +183,49 @@ mod tests {
     }
 
     #[test]
-    fn what_has_changed_is_laid_over_what_is_known() {
+    fn applies_incremental_changes() {
         let group = |name: &str, revision| pb::RuleGroup {
             key: Some(key(name).to_proto()),
             revision,
             text: format!("{name} {revision}"),
         };
-        let all = pb::RuleGroupsResponse {
+        let snapshot = pb::RuleGroupsResponse {
             revision: 3,
             whole: true,
             groups: vec![group("a", 1), group("b", 2), group("c", 3)],
             ..Default::default()
         };
-        let before = RuleGroups::default().with(all).unwrap();
-        let news = pb::RuleGroupsResponse {
+        let before = RuleGroups::default().with_changes(snapshot).unwrap();
+        let response = pb::RuleGroupsResponse {
             revision: 6,
             groups: vec![group("b", 4)],
             removed: vec![key("a").to_proto()],
             rulers: vec![pb::Ruler { address: "p:1".into(), buckets: (0..RULE_BUCKETS).collect() }],
             ..Default::default()
         };
-        let after = before.with(news).unwrap();
+        let after = before.with_changes(response).unwrap();
         let revisions: Vec<u64> = after.groups.values().map(|group| group.revision).collect();
         assert_eq!((after.revision, revisions), (6, vec![4, 3]));
         assert_eq!((before.ruler(&key("b")), after.ruler(&key("b"))), (None, Some("p:1")));
-        let odd = pb::RuleGroupsResponse { removed: vec![pb::RuleKey::default()], ..Default::default() };
-        assert_eq!(after.with(odd).unwrap_err().kind, ErrorKind::Invalid);
+        let invalid = pb::RuleGroupsResponse { removed: vec![pb::RuleKey::default()], ..Default::default() };
+        assert_eq!(after.with_changes(invalid).unwrap_err().kind, ErrorKind::Invalid);
     }
 
     #[test]
-    fn names_do_not_run_into_each_other() {
-        let spread: BTreeSet<u32> = (0..1000).map(|at| key(&at.to_string()).bucket()).collect();
+    fn spreads_groups_over_buckets() {
+        let spread: BTreeSet<u32> = (0..1000).map(|index| key(&index.to_string()).bucket()).collect();
         assert!(spread.len() > 200 && spread.iter().all(|bucket| *bucket < RULE_BUCKETS));
-        let of = |namespace: &str, group: &str| RuleKey::new(Tenant::default(), namespace, group).bucket();
-        let differs = |(one, other): &(&str, &str)| of(one, other) != of(other, one);
+        let bucket_of =
+            |namespace: &str, group: &str| RuleKey::new(Tenant::default(), namespace, group).bucket();
+        let differs = |(first, second): &(&str, &str)| bucket_of(first, second) != bucket_of(second, first);
         assert!([("a", "b"), ("b", "c"), ("c", "d")].iter().any(differs));
     }
 
     #[test]
-    fn a_lease_is_counted_from_the_request_and_ends_when_it_was_to_end() {
+    fn lease_runs_from_send_time_and_expires_unless_renewed() {
         let start = Instant::now();
         let at = |s| start + Duration::from_secs(s);
-        let answer = |buckets: &[(u32, u64)]| pb::LeaseRulesResponse {
+        let response = |buckets: &[(u32, u64)]| pb::LeaseRulesResponse {
             buckets: buckets
                 .iter()
                 .map(|(bucket, epoch)| pb::RuleBucket { bucket: *bucket, epoch: *epoch })
@@ -227,12 +233,12 @@ mod tests {
             lease_ms: 10_000,
             next_ms: 0,
         };
-        let first = RuleBuckets::default().renewed(&answer(&[(1, 7), (2, 7)]), at(0));
-        let then = first.renewed(&answer(&[(1, 7)]), at(4));
-        let until = |bucket, now| then.lease(bucket, at(now)).map(|lease| lease.until);
+        let first = RuleBuckets::default().with_renewal(&response(&[(1, 7), (2, 7)]), at(0));
+        let second = first.with_renewal(&response(&[(1, 7)]), at(4));
+        let until = |bucket, now| second.lease(bucket, at(now)).map(|lease| lease.until);
         assert_eq!((until(1, 5), until(2, 5)), (Some(at(14)), Some(at(10))));
         assert_eq!((until(1, 10), until(2, 10), until(1, 14)), (Some(at(14)), None, None));
-        assert!(!first.is_same(&then.renewed(&answer(&[(1, 7)]), at(11))));
-        assert_eq!(then.held().len(), 2, "until metadata says otherwise");
+        assert!(!first.has_same_assignment(&second.with_renewal(&response(&[(1, 7)]), at(11))));
+        assert_eq!(second.to_proto().len(), 2, "a lease is reported until a later renewal drops it");
     }
 }

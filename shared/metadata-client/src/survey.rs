@@ -9,33 +9,33 @@ use tokio::time::timeout;
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
 use tricord_wire::proto::datanode as pb;
-use tricord_wire::proto::metadata::ShardMap as Encoded;
+use tricord_wire::proto::metadata::ShardMap as ShardMapProto;
 use tricord_wire::{Error, ErrorKind};
 
 use crate::convert;
-use crate::dial::Dial;
+use crate::dial::Dialer;
 
 /// Timeout for the status request to one node.
-const NODE_LIMIT: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The metadata service confirms the shard map every second. It is considered lost if no node has received a
 /// confirmation for this long.
-const SILENCE: Duration = Duration::from_secs(10);
+const METADATA_LOSS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The merged reports of all reachable data nodes.
 #[derive(Clone, Debug)]
-pub struct Survey {
+pub struct NodeReports {
     /// The newest reported shard map, updated with the newest configuration of each shard. Only the nodes
     /// that responded are marked alive.
     pub map: ShardMap,
     /// Time since the metadata service last confirmed the shard map to any of the nodes.
-    pub metadata_heard: Duration,
+    pub map_age: Duration,
     /// The data nodes that did not respond, with their errors.
-    pub silent: BTreeMap<NodeId, String>,
+    pub unreachable: BTreeMap<NodeId, String>,
     /// Shards for which a replica has stored an epoch that is newer than every known configuration.
-    pub unknown: Vec<ShardId>,
+    pub unknown_shards: Vec<ShardId>,
 }
 
-impl Survey {
+impl NodeReports {
     /// Checks that a new metadata group can be formed from these reports without losing data and without
     /// competing with a live group.
     ///
@@ -45,41 +45,45 @@ impl Survey {
     ///
     /// # Errors
     /// `Conflict` with a user-facing explanation of why recovery is unsafe.
-    pub fn check_lost(&self) -> Result<(), Error> {
-        let conflict = |text: String| Err(Error::new(ErrorKind::Conflict, text));
-        if self.metadata_heard < SILENCE {
+    pub fn check_recoverable(&self) -> Result<(), Error> {
+        let conflict = |message: String| Err(Error::new(ErrorKind::Conflict, message));
+        if self.map_age < METADATA_LOSS_TIMEOUT {
             return conflict(format!(
-                "metadata confirmed the shard map to a data node {} s ago, so the old group lives, or did until now: replace \
-                 its lost members with `tricord cluster replace`. If it is gone, ask again in {} s",
-                self.metadata_heard.as_secs(),
-                SILENCE.as_secs()
+                "the old metadata group may still be running: it confirmed the shard map to a data node \
+                 {} s ago; replace its lost members with `tricord cluster replace`, or retry in {} s if \
+                 the entire group is lost",
+                self.map_age.as_secs(),
+                METADATA_LOSS_TIMEOUT.as_secs()
             ));
         }
-        let needed = self.map.min_insync.max(1) as usize;
-        if self.silent.len() >= needed {
-            let silent = self.silent.iter().map(|(node, why)| format!("node {node}: {why}"));
+        let min_insync = self.map.min_insync.max(1) as usize;
+        if self.unreachable.len() >= min_insync {
+            let unreachable = self.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}"));
             return conflict(format!(
-                "{} data nodes do not answer, and may have taken writes together of which the others know nothing \
-                 (min_insync is {needed}): start them first ({})",
-                self.silent.len(),
-                silent.collect::<Vec<_>>().join("; ")
+                "{} data nodes are unreachable and may have acknowledged writes that the other nodes do \
+                 not have (min_insync is {min_insync}); start them first ({})",
+                self.unreachable.len(),
+                unreachable.collect::<Vec<_>>().join("; ")
             ));
         }
-        if !self.unknown.is_empty() {
-            let shards = self.unknown.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        if !self.unknown_shards.is_empty() {
+            let shards = self.unknown_shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             return conflict(format!(
-                "no data node that answers knows the newest configuration of the shards {shards}: start those that are away"
+                "no reachable data node has the newest configuration of shards {shards}; start the \
+                 unreachable nodes"
             ));
         }
         match self.map.is_placed() {
             true => Ok(()),
-            false => conflict("not every shard has a primary: the cluster never was complete".to_owned()),
+            false => {
+                conflict("not every shard has a primary; the cluster was never fully initialized".to_owned())
+            }
         }
     }
 }
 
 /// The status and shard map that one data node returned.
-struct Witness {
+struct NodeReport {
     status: pb::NodeStatusResponse,
     map: ShardMap,
 }
@@ -93,40 +97,45 @@ struct Witness {
 /// # Errors
 /// `Unavailable` if no node responds, or `Conflict` if the nodes belong to different clusters or a node
 /// rejects the claim.
-pub async fn survey(dial: &dyn Dial, addresses: &[String], claim: &str) -> Result<Survey, Error> {
-    let (mut witnesses, mut unheard) = (BTreeMap::new(), Vec::new());
-    for (address, answer) in ask_all(dial, addresses.to_vec(), claim).await {
-        match answer {
-            Ok(witness) => drop(witnesses.insert(witness.status.node, witness)),
+pub async fn discover_nodes(
+    dialer: &dyn Dialer,
+    addresses: &[String],
+    claim: &str,
+) -> Result<NodeReports, Error> {
+    let (mut reports, mut errors) = (BTreeMap::new(), Vec::new());
+    for (address, result) in fetch_reports(dialer, addresses.to_vec(), claim).await {
+        match result {
+            Ok(report) => drop(reports.insert(report.status.node, report)),
             Err(error) if error.kind == ErrorKind::Conflict => return Err(error),
-            Err(error) => unheard.push(format!("{address}: {error}")),
+            Err(error) => errors.push(format!("{address}: {error}")),
         }
     }
-    let mut silent = BTreeMap::new();
+    let mut unreachable = BTreeMap::new();
     loop {
-        let Some(map) = newest(&witnesses) else {
-            let text = format!(
-                "no data node answers ({}): give their --rpc-listen with --data-nodes",
-                unheard.join("; ")
+        let Some(map) = newest_map(&reports) else {
+            let message = format!(
+                "no data node is reachable ({}); pass their --rpc-listen addresses with --data-nodes",
+                errors.join("; ")
             );
-            return Err(Error::new(ErrorKind::Unavailable, text));
+            return Err(Error::new(ErrorKind::Unavailable, message));
         };
-        let others = map.nodes.iter().filter(|node| {
-            is_data_node(node) && !witnesses.contains_key(&node.id.0) && !silent.contains_key(&node.id)
+        let pending = map.nodes.iter().filter(|node| {
+            is_data_node(node) && !reports.contains_key(&node.id.0) && !unreachable.contains_key(&node.id)
         });
-        let others: Vec<(NodeId, String)> = others.map(|node| (node.id, node.rpc.clone())).collect();
-        if others.is_empty() {
-            return summed_up(&witnesses, silent);
+        let pending: Vec<(NodeId, String)> = pending.map(|node| (node.id, node.rpc.clone())).collect();
+        if pending.is_empty() {
+            return merge_reports(&reports, unreachable);
         }
-        let answers = ask_all(dial, others.iter().map(|(_, address)| address.clone()).collect(), claim).await;
-        for ((id, _), (address, answer)) in others.into_iter().zip(answers) {
-            match answer {
-                Ok(witness) if witness.status.node == id.0 => drop(witnesses.insert(id.0, witness)),
-                Ok(witness) => {
-                    silent.insert(id, format!("node {} is at {address} now", witness.status.node));
+        let results =
+            fetch_reports(dialer, pending.iter().map(|(_, address)| address.clone()).collect(), claim).await;
+        for ((id, _), (address, result)) in pending.into_iter().zip(results) {
+            match result {
+                Ok(report) if report.status.node == id.0 => drop(reports.insert(id.0, report)),
+                Ok(report) => {
+                    unreachable.insert(id, format!("node {} now listens on {address}", report.status.node));
                 }
                 Err(error) if error.kind == ErrorKind::Conflict => return Err(error),
-                Err(error) => drop(silent.insert(id, format!("{address}: {error}"))),
+                Err(error) => drop(unreachable.insert(id, format!("{address}: {error}"))),
             }
         }
     }
@@ -136,71 +145,73 @@ fn is_data_node(node: &NodeInfo) -> bool {
     matches!(node.role, NodeRole::Querier | NodeRole::All)
 }
 
-async fn ask_all(
-    dial: &dyn Dial,
+async fn fetch_reports(
+    dialer: &dyn Dialer,
     addresses: Vec<String>,
     claim: &str,
-) -> Vec<(String, Result<Witness, Error>)> {
-    let asked = addresses.into_iter().map(|address| async move {
-        let answer = ask(dial, &address, claim).await;
-        (address, answer)
+) -> Vec<(String, Result<NodeReport, Error>)> {
+    let requests = addresses.into_iter().map(|address| async move {
+        let result = fetch_report(dialer, &address, claim).await;
+        (address, result)
     });
-    futures::future::join_all(asked).await
+    futures::future::join_all(requests).await
 }
 
-async fn ask(dial: &dyn Dial, address: &str, claim: &str) -> Result<Witness, Error> {
-    let wrong = |text: &str| Error::new(ErrorKind::Invalid, text);
+async fn fetch_report(dialer: &dyn Dialer, address: &str, claim: &str) -> Result<NodeReport, Error> {
+    let invalid = |message: &str| Error::new(ErrorKind::Invalid, message);
     let request = pb::NodeStatusRequest { cluster: true, claim: claim.to_owned(), restore: false };
-    let node = dial.data_node(address)?;
-    let late = |_| Error::new(ErrorKind::Timeout, "no answer in time");
-    let status = timeout(NODE_LIMIT, node.status(request)).await.map_err(late)??;
+    let node = dialer.data_node(address)?;
+    let timed_out = |_| Error::new(ErrorKind::Timeout, "request timed out");
+    let status = timeout(NODE_TIMEOUT, node.status(request)).await.map_err(timed_out)??;
     if status.cluster_id.is_empty() {
-        return Err(wrong(
-            "it belongs to no cluster yet, or its build is too old to say what it knows of one",
+        return Err(invalid(
+            "the node has not joined a cluster yet, or its version is too old to report the cluster state",
         ));
     }
-    let map = Encoded::decode(status.map.clone()).map_err(Error::internal)?;
+    let map = ShardMapProto::decode(status.map.clone()).map_err(Error::internal)?;
     let map = convert::map_from_proto(map)?;
-    if map.version == 0 { Err(wrong("it has no shard map")) } else { Ok(Witness { status, map }) }
+    if map.version == 0 { Err(invalid("the node has no shard map")) } else { Ok(NodeReport { status, map }) }
 }
 
-fn newest(witnesses: &BTreeMap<u64, Witness>) -> Option<&ShardMap> {
-    witnesses.values().map(|witness| &witness.map).max_by_key(|map| map.version)
+fn newest_map(reports: &BTreeMap<u64, NodeReport>) -> Option<&ShardMap> {
+    reports.values().map(|report| &report.map).max_by_key(|map| map.version)
 }
 
 /// Combines the newest shard map with the newest configuration of each shard.
-fn summed_up(witnesses: &BTreeMap<u64, Witness>, silent: BTreeMap<NodeId, String>) -> Result<Survey, Error> {
-    let clusters: BTreeSet<&str> =
-        witnesses.values().map(|witness| witness.status.cluster_id.as_str()).collect();
+fn merge_reports(
+    reports: &BTreeMap<u64, NodeReport>,
+    unreachable: BTreeMap<NodeId, String>,
+) -> Result<NodeReports, Error> {
+    let clusters: BTreeSet<&str> = reports.values().map(|report| report.status.cluster_id.as_str()).collect();
     if clusters.len() > 1 {
         let clusters = clusters.into_iter().collect::<Vec<_>>().join(", ");
-        let text = format!("the data nodes are of different clusters: {clusters}");
-        return Err(Error::new(ErrorKind::Conflict, text));
+        let message = format!("the data nodes belong to different clusters: {clusters}");
+        return Err(Error::new(ErrorKind::Conflict, message));
     }
-    let mut map = newest(witnesses).cloned().unwrap_or_default();
+    let mut map = newest_map(reports).cloned().unwrap_or_default();
     for node in &mut map.nodes {
-        node.alive = witnesses.contains_key(&node.id.0);
+        node.alive = reports.contains_key(&node.id.0);
     }
-    let mut stored = BTreeMap::<ShardId, Epoch>::new();
-    let replicas = || witnesses.values().flat_map(|witness| &witness.status.replicas);
+    let mut stored_epochs = BTreeMap::<ShardId, Epoch>::new();
+    let replicas = || reports.values().flat_map(|report| &report.status.replicas);
     for replica in replicas() {
         let shard = ShardId(replica.shard);
-        let highest = stored.entry(shard).or_default();
+        let highest = stored_epochs.entry(shard).or_default();
         *highest = (*highest).max(Epoch(replica.epoch));
         if let Some(config) = map.shards.get_mut(shard.0 as usize)
             && config.epoch.0 < replica.view_epoch
         {
-            *config = configuration(replica);
+            *config = config_from_replica(replica);
         }
     }
     let is_unknown =
-        |config: &&ShardConfig| stored.get(&config.shard).is_some_and(|epoch| *epoch > config.epoch);
-    let unknown = map.shards.iter().filter(is_unknown).map(|config| config.shard).collect();
-    let heard = witnesses.values().map(|witness| witness.status.map_age_ms).min().unwrap_or(u64::MAX);
-    Ok(Survey { map, metadata_heard: Duration::from_millis(heard), silent, unknown })
+        |config: &&ShardConfig| stored_epochs.get(&config.shard).is_some_and(|epoch| *epoch > config.epoch);
+    let unknown_shards = map.shards.iter().filter(is_unknown).map(|config| config.shard).collect();
+    let min_age_ms = reports.values().map(|report| report.status.map_age_ms).min().unwrap_or(u64::MAX);
+    Ok(NodeReports { map, map_age: Duration::from_millis(min_age_ms), unreachable, unknown_shards })
 }
 
-fn configuration(replica: &pb::ReplicaStatus) -> ShardConfig {
+fn config_from_replica(replica: &pb::ReplicaStatus) -> ShardConfig {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
     ShardConfig {
         shard: ShardId(replica.shard),
@@ -215,7 +226,13 @@ fn configuration(replica: &pb::ReplicaStatus) -> ShardConfig {
 mod tests {
     use super::*;
 
-    fn witness(node: u64, version: u64, epoch: u64, view_epoch: u64, in_sync: &[u64]) -> (u64, Witness) {
+    fn node_report(
+        node: u64,
+        version: u64,
+        epoch: u64,
+        view_epoch: u64,
+        in_sync: &[u64],
+    ) -> (u64, NodeReport) {
         let info = |id| NodeInfo {
             id: NodeId(id),
             role: NodeRole::Querier,
@@ -236,7 +253,7 @@ mod tests {
         let map = ShardMap {
             version,
             cluster_id: "c".into(),
-            shards: vec![ShardConfig { epoch: Epoch(1), ..configuration(&replica) }],
+            shards: vec![ShardConfig { epoch: Epoch(1), ..config_from_replica(&replica) }],
             nodes: (1..=3).map(info).collect(),
             ..ShardMap::default()
         };
@@ -247,39 +264,40 @@ mod tests {
             map_age_ms: 1_000 * node,
             ..Default::default()
         };
-        (node, Witness { status, map })
+        (node, NodeReport { status, map })
     }
 
     #[test]
-    fn the_newest_configuration_counts_wherever_it_is_known() {
+    fn uses_newest_config_from_any_node() {
         // A primary adopts its accepted proposal before the new shard map reaches the other nodes.
-        let witnesses = BTreeMap::from([witness(1, 7, 3, 3, &[1, 2]), witness(2, 9, 2, 2, &[1, 2, 3])]);
-        let survey = summed_up(&witnesses, BTreeMap::new()).unwrap();
-        assert_eq!((survey.map.version, survey.map.shards[0].epoch), (9, Epoch(3)));
-        assert_eq!(survey.map.shards[0].in_sync, [NodeId(1), NodeId(2)]);
-        assert_eq!(survey.map.nodes.iter().map(|node| node.alive).collect::<Vec<_>>(), [true, true, false]);
-        assert!(survey.unknown.is_empty() && survey.metadata_heard == Duration::from_secs(1));
+        let reports = BTreeMap::from([node_report(1, 7, 3, 3, &[1, 2]), node_report(2, 9, 2, 2, &[1, 2, 3])]);
+        let merged = merge_reports(&reports, BTreeMap::new()).unwrap();
+        assert_eq!((merged.map.version, merged.map.shards[0].epoch), (9, Epoch(3)));
+        assert_eq!(merged.map.shards[0].in_sync, [NodeId(1), NodeId(2)]);
+        assert_eq!(merged.map.nodes.iter().map(|node| node.alive).collect::<Vec<_>>(), [true, true, false]);
+        assert!(merged.unknown_shards.is_empty() && merged.map_age == Duration::from_secs(1));
     }
 
     #[test]
-    fn an_epoch_without_a_known_configuration_is_told() {
-        let witnesses = BTreeMap::from([witness(2, 9, 4, 3, &[1, 2])]);
-        let survey = summed_up(&witnesses, BTreeMap::new()).unwrap();
-        assert_eq!(survey.unknown, [ShardId(0)]);
-        assert!(Survey { metadata_heard: SILENCE, ..survey }.check_lost().is_err());
+    fn reports_epoch_without_known_config() {
+        let reports = BTreeMap::from([node_report(2, 9, 4, 3, &[1, 2])]);
+        let merged = merge_reports(&reports, BTreeMap::new()).unwrap();
+        assert_eq!(merged.unknown_shards, [ShardId(0)]);
+        assert!(NodeReports { map_age: METADATA_LOSS_TIMEOUT, ..merged }.check_recoverable().is_err());
     }
 
     #[test]
-    fn a_group_is_formed_anew_only_where_nothing_can_be_lost() {
-        let witnesses = BTreeMap::from([witness(1, 9, 2, 2, &[1, 2, 3]), witness(2, 9, 2, 2, &[1, 2, 3])]);
-        let mut survey = summed_up(&witnesses, BTreeMap::new()).unwrap();
-        survey.map.min_insync = 2;
-        survey.silent.insert(NodeId(3), "refused".into());
-        assert!(survey.check_lost().unwrap_err().message.contains("the old group lives"));
-        survey.metadata_heard = SILENCE;
-        survey.check_lost().unwrap();
+    fn allows_recovery_only_without_data_loss() {
+        let reports =
+            BTreeMap::from([node_report(1, 9, 2, 2, &[1, 2, 3]), node_report(2, 9, 2, 2, &[1, 2, 3])]);
+        let mut merged = merge_reports(&reports, BTreeMap::new()).unwrap();
+        merged.map.min_insync = 2;
+        merged.unreachable.insert(NodeId(3), "refused".into());
+        assert!(merged.check_recoverable().unwrap_err().message.contains("may still be running"));
+        merged.map_age = METADATA_LOSS_TIMEOUT;
+        merged.check_recoverable().unwrap();
         // Two unreachable nodes could have acknowledged writes without the others.
-        survey.silent.insert(NodeId(4), "refused".into());
-        assert!(survey.check_lost().unwrap_err().message.contains("start them first"));
+        merged.unreachable.insert(NodeId(4), "refused".into());
+        assert!(merged.check_recoverable().unwrap_err().message.contains("start them first"));
     }
 }

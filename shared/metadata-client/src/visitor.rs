@@ -8,39 +8,39 @@ use std::time::Duration;
 use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::proto::metadata as pb;
 
-use crate::members::Members;
-use crate::{NodeAddress, Report};
+use crate::members::MemberClient;
+use crate::{HeartbeatReport, NodeAddress};
 
 /// The leader removes a process after it has missed several heartbeats.
-const INTERVAL: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Total timeout for one heartbeat, including retries.
-const LIMIT: Duration = Duration::from_secs(2);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Visitor {
-    pub(crate) members: Members,
+pub(crate) struct StatelessHeartbeatSender {
+    pub(crate) members: MemberClient,
     pub(crate) address: NodeAddress,
 }
 
-impl Visitor {
+impl StatelessHeartbeatSender {
     pub(crate) async fn run(
         &self,
         cluster_id: impl Fn() -> String,
-        report: impl Fn() -> Report,
-        stopped: impl Future<Output = ()>,
+        report: impl Fn() -> HeartbeatReport,
+        shutdown: impl Future<Output = ()>,
     ) {
-        let mut stopped = pin!(stopped);
+        let mut shutdown = pin!(shutdown);
         let session = rand::random();
         loop {
-            self.tell(session, cluster_id(), report(), false).await;
+            self.send_heartbeat(session, cluster_id(), report(), false).await;
             tokio::select! {
-                () = &mut stopped => break,
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = &mut shutdown => break,
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
             }
         }
-        self.tell(session, cluster_id(), Report::default(), true).await;
+        self.send_heartbeat(session, cluster_id(), HeartbeatReport::default(), true).await;
     }
 
-    async fn tell(&self, session: u64, cluster_id: String, report: Report, leaving: bool) {
+    async fn send_heartbeat(&self, session: u64, cluster_id: String, report: HeartbeatReport, leaving: bool) {
         // The cluster may not exist until the first shard map arrives.
         if cluster_id.is_empty() {
             return;
@@ -55,13 +55,13 @@ impl Visitor {
             session,
             ..Default::default()
         };
-        let told = self.members.call(LIMIT, |member| {
+        let call = self.members.call(HEARTBEAT_TIMEOUT, |member| {
             let request = request.clone();
             async move { member.visit(request).await }
         });
-        if let Err(error) = told.await {
+        if let Err(error) = call.await {
             // Expected with older metadata members, which accept heartbeats only from registered nodes.
-            tracing::debug!(%error, "metadata was not told that this process is there");
+            tracing::debug!(%error, "stateless heartbeat to the metadata service failed");
         }
     }
 }

@@ -15,105 +15,108 @@ use tricord_wire::{Error, ErrorKind, Metadata};
 
 use crate::backoff::retry_delays;
 use crate::convert;
-use crate::members::{Members, TRY_TIMEOUT};
-use crate::metrics::Metrics;
-use crate::reach::Reach;
+use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
+use crate::metrics::ClientMetrics;
+use crate::reach::ConnectivityTracker;
 
 /// Members confirm the shard map every second. A stream that is idle for this long is closed.
-const SILENCE: Duration = Duration::from_secs(5);
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Background task that keeps the shard map up to date.
-pub(crate) struct Watcher {
-    pub(crate) members: Members,
+pub(crate) struct ShardMapWatcher {
+    pub(crate) members: MemberClient,
     pub(crate) map: Arc<watch::Sender<Arc<ShardMap>>>,
-    pub(crate) confirmed: Arc<Mutex<Instant>>,
-    pub(crate) metrics: Metrics,
-    pub(crate) reach: Arc<Reach>,
-    pub(crate) own: Arc<OwnCluster>,
+    pub(crate) map_confirmed_at: Arc<Mutex<Instant>>,
+    pub(crate) metrics: ClientMetrics,
+    pub(crate) connectivity: Arc<ConnectivityTracker>,
+    pub(crate) registered_cluster: Arc<RegisteredCluster>,
     pub(crate) rules_revision: Arc<watch::Sender<u64>>,
 }
 
 /// The ID of the cluster that this process is registered in, or empty before registration. Shard maps with
 /// another ID are rejected, because the configured addresses may include a member of another cluster.
 #[derive(Default)]
-pub(crate) struct OwnCluster(Mutex<String>);
+pub(crate) struct RegisteredCluster(Mutex<String>);
 
-impl OwnCluster {
+impl RegisteredCluster {
     /// Sets the cluster ID, and discards the current shard map if it belongs to another cluster.
     pub(crate) fn set(&self, cluster_id: &str, map: &watch::Sender<Arc<ShardMap>>) {
         // Hold the lock until the map is reset, so that the watcher cannot install another map concurrently.
-        let mut own = self.0.lock();
-        cluster_id.clone_into(&mut own);
+        let mut registered_id = self.0.lock();
+        cluster_id.clone_into(&mut registered_id);
         map.send_if_modified(|map| {
-            let is_strange = !map.cluster_id.is_empty() && map.cluster_id != cluster_id;
-            if is_strange {
+            let is_foreign = !map.cluster_id.is_empty() && map.cluster_id != cluster_id;
+            if is_foreign {
                 *map = Arc::default();
             }
-            is_strange
+            is_foreign
         });
     }
 }
 
-impl Watcher {
-    pub(crate) async fn run(self, cancelled: CancellationToken) {
-        let mut age = interval(Duration::from_secs(1));
-        let follow = self.follow_somebody();
-        tokio::pin!(follow);
+impl ShardMapWatcher {
+    pub(crate) async fn run(self, cancellation: CancellationToken) {
+        let mut age_ticker = interval(Duration::from_secs(1));
+        let watching = self.watch_with_failover();
+        tokio::pin!(watching);
         loop {
             tokio::select! {
-                () = cancelled.cancelled() => return,
-                () = &mut follow => return,
-                _ = age.tick() => {
-                    self.metrics.map_age_seconds.set(self.confirmed.lock().elapsed().as_secs_f64());
+                () = cancellation.cancelled() => return,
+                () = &mut watching => return,
+                _ = age_ticker.tick() => {
+                    self.metrics.map_age_seconds.set(self.map_confirmed_at.lock().elapsed().as_secs_f64());
                 }
             }
         }
     }
 
-    async fn follow_somebody(&self) {
-        let mut delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
+    async fn watch_with_failover(&self) {
+        let mut delays = retry_delays(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let started = Instant::now();
-            let (address, member) = match self.members.pick() {
+            let (address, member) = match self.members.pick_member() {
                 Ok(picked) => picked,
                 Err(error) => {
                     tracing::error!(%error, "cannot watch the shard map");
                     return;
                 }
             };
-            let error = self.follow(&address, member).await;
-            tracing::debug!(member = address, %error, "watching the shard map elsewhere");
-            self.reach.failed(&address, &error);
-            self.members.failed(&address, &error);
-            if started.elapsed() > SILENCE {
-                delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
+            let error = self.watch_member(&address, member).await;
+            tracing::debug!(member = address, %error, "shard map watch failed; trying another member");
+            self.connectivity.record_failure(&address, &error);
+            self.members.record_failure(&address, &error);
+            if started.elapsed() > IDLE_TIMEOUT {
+                delays = retry_delays(MIN_BACKOFF, MAX_BACKOFF);
             }
             sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
         }
     }
 
     /// Applies updates from one member until the stream fails, and returns the error.
-    async fn follow(&self, address: &str, member: Arc<dyn Metadata>) -> Error {
-        let known = self.map.borrow().clone();
-        let request = pb::WatchRequest { version: known.version, cluster_id: known.cluster_id.clone() };
-        let mut maps = match timeout(TRY_TIMEOUT, member.watch(request)).await {
+    async fn watch_member(&self, address: &str, member: Arc<dyn Metadata>) -> Error {
+        let current = self.map.borrow().clone();
+        let request = pb::WatchRequest { version: current.version, cluster_id: current.cluster_id.clone() };
+        let mut maps = match timeout(ATTEMPT_TIMEOUT, member.watch(request)).await {
             Ok(Ok(maps)) => maps,
             Ok(Err(error)) => return error,
-            Err(_) => return Error::new(ErrorKind::Timeout, "no shard map in time"),
+            Err(_) => return Error::new(ErrorKind::Timeout, "timeout starting the shard map watch"),
         };
         loop {
-            let taken = match timeout(SILENCE, maps.next()).await {
-                Ok(Some(Ok(map))) => self.take(map),
+            let result = match timeout(IDLE_TIMEOUT, maps.next()).await {
+                Ok(Some(Ok(map))) => self.apply_update(map),
                 Ok(Some(Err(error))) => Err(error),
-                Ok(None) => Err(Error::new(ErrorKind::Unavailable, "the member ended the watch")),
-                Err(_) => Err(Error::new(ErrorKind::Timeout, "the member fell silent")),
+                Ok(None) => Err(Error::new(ErrorKind::Unavailable, "the member closed the watch stream")),
+                Err(_) => Err(Error::new(
+                    ErrorKind::Timeout,
+                    "timeout waiting for the member to confirm the shard map",
+                )),
             };
-            match taken {
+            match result {
                 Ok(()) => {
-                    self.members.answered(address);
-                    self.reach.answered(address, &self.map.borrow());
+                    self.members.record_success(address);
+                    self.connectivity.record_success(address, &self.map.borrow());
                 }
                 Err(error) => return error,
             }
@@ -121,28 +124,28 @@ impl Watcher {
     }
 
     /// Applies a new shard map or a confirmation of the current map. A confirmation contains no shards.
-    fn take(&self, map: pb::ShardMap) -> Result<(), Error> {
-        let own = self.own.0.lock();
+    fn apply_update(&self, map: pb::ShardMap) -> Result<(), Error> {
+        let registered_id = self.registered_cluster.0.lock();
         let current = self.map.borrow().clone();
-        let wanted = if own.is_empty() { &current.cluster_id } else { &*own };
-        if !wanted.is_empty() && map.cluster_id != *wanted {
-            let text = format!("it serves cluster {}, not {wanted}", map.cluster_id);
-            return Err(Error::new(ErrorKind::Invalid, text));
+        let expected_id = if registered_id.is_empty() { &current.cluster_id } else { &*registered_id };
+        if !expected_id.is_empty() && map.cluster_id != *expected_id {
+            let message = format!("the member belongs to cluster {}, expected {expected_id}", map.cluster_id);
+            return Err(Error::new(ErrorKind::Invalid, message));
         }
         if map.version < current.version {
-            return Err(Error::new(ErrorKind::Unavailable, "the member is behind"));
+            return Err(Error::new(ErrorKind::Unavailable, "the member's shard map is stale"));
         }
-        let rules = map.rules_revision;
+        let rules_revision = map.rules_revision;
         if map.version > current.version {
             let map = convert::map_from_proto(map)?;
             self.metrics.map_version.set(map.version as i64);
             self.map.send_replace(Arc::new(map));
         }
-        *self.confirmed.lock() = Instant::now();
+        *self.map_confirmed_at.lock() = Instant::now();
         // A lagging member may report an older revision.
-        self.rules_revision.send_if_modified(|known| {
-            let is_newer = rules > *known;
-            *known = rules.max(*known);
+        self.rules_revision.send_if_modified(|revision| {
+            let is_newer = rules_revision > *revision;
+            *revision = rules_revision.max(*revision);
             is_newer
         });
         Ok(())

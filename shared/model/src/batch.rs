@@ -49,12 +49,12 @@ pub struct Batch {
 /// In such a batch, a sample's timestamp field holds the index of its part in `hashes`. The data node skips
 /// the parts that it has already seen and assigns the actual timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Parts {
+pub struct IdempotencyKeys {
     /// A unique hash for each part.
     pub hashes: Vec<u64>,
     /// The interval that the increments cover, in milliseconds. A new series is treated as starting from 0
     /// one interval ago.
-    pub over_ms: u64,
+    pub interval_ms: u64,
 }
 
 /// Format version, the first byte of an encoded batch. Batches are only sent between processes, so the format
@@ -62,7 +62,7 @@ pub struct Parts {
 const VERSION: u8 = 3;
 /// The previous version, which differs only in not having [`OMITS_LABELS`]. It is accepted because ingesters
 /// may be older than data nodes during a rolling upgrade.
-const OLD_VERSION: u8 = 2;
+const PREVIOUS_VERSION: u8 = 2;
 
 /// Item tags. Without the end tag, a batch truncated between two items would look complete.
 const END: u8 = 0;
@@ -70,26 +70,26 @@ const SERIES: u8 = 1;
 const METADATA: u8 = 2;
 const SPANS: u8 = 3;
 const LOGS: u8 = 4;
-const PARTS: u8 = 5;
+const IDEMPOTENCY_KEYS: u8 = 5;
 
 /// The series' samples are increments.
 const IS_DELTA: u8 = 1;
 /// Exemplars follow the samples.
 const HAS_EXEMPLARS: u8 = 2;
 /// The labels are in the remote write 1.0 encoding.
-const IS_SENT: u8 = 8;
+const HAS_WIRE_LABELS: u8 = 8;
 /// All samples are plain: floats without a start timestamp, encoded as an 8-byte timestamp and an 8-byte
 /// value.
 const IS_PLAIN: u8 = 4;
 
 /// The labels are omitted; only the fingerprint identifies the series.
-const IS_KNOWN: u8 = 16;
+const OMITS_LABELS: u8 = 16;
 
 /// Size of the fingerprint plus the length prefix of the labels.
-const HEAD_BYTES: usize = 20;
-const PLAIN_BYTES: usize = 16;
+const SERIES_HEADER_BYTES: usize = 20;
+const PLAIN_SAMPLE_BYTES: usize = 16;
 /// Encoded size of a series with omitted labels and one plain sample.
-const SERIES_BYTES: usize = 2 + 16 + 1 + PLAIN_BYTES;
+const KNOWN_SERIES_BYTES: usize = 2 + 16 + 1 + PLAIN_SAMPLE_BYTES;
 
 impl Batch {
     /// Returns whether the batch has no series, metadata or spans.
@@ -100,7 +100,7 @@ impl Batch {
 
     /// Returns the number of float and histogram samples.
     #[must_use]
-    pub fn samples(&self) -> usize {
+    pub fn sample_count(&self) -> usize {
         self.series.iter().map(|series| series.samples.len()).sum()
     }
 
@@ -109,11 +109,11 @@ impl Batch {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = BatchWriter::default();
         for SeriesBatch { labels, samples, exemplars, delta } in &self.series {
-            out.series(labels.iter(), &SeriesData { samples, exemplars, delta: *delta });
+            out.push_series(labels.iter(), &SeriesData { samples, exemplars, delta: *delta });
         }
-        self.metadata.iter().for_each(|(family, metadata)| out.metadata(family, metadata));
+        self.metadata.iter().for_each(|(family, metadata)| out.push_metadata(family, metadata));
         if !self.spans.is_empty() {
-            out.spans(&self.spans);
+            out.push_spans(&self.spans);
         }
         out.finish()
     }
@@ -126,14 +126,14 @@ impl Batch {
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let view = BatchView::read(bytes)?;
         if !view.logs.is_empty() {
-            return Err(CodecError::Invalid("log records are read where they lie"));
+            return Err(CodecError::Invalid("a batch with log records can only be read with BatchView"));
         }
         let spans = view.decode_spans()?;
         let mut series = Vec::with_capacity(view.series.len());
-        for one in view.series {
-            let labels = one.decode_labels()?;
-            let samples = one.samples().iter().collect();
-            let (exemplars, delta) = (one.exemplars().to_vec(), one.is_delta());
+        for series_view in view.series {
+            let labels = series_view.decode_labels()?;
+            let samples = series_view.samples().iter().collect();
+            let (exemplars, delta) = (series_view.exemplars().to_vec(), series_view.is_delta());
             series.push(SeriesBatch { labels, samples, exemplars, delta });
         }
         Ok(Self { series, metadata: view.metadata, spans })
@@ -160,8 +160,8 @@ pub fn write_spans_batch(spans: &[SpanRecord], out: &mut Writer<'_>) {
 ///
 /// # Errors
 /// Same as [`Batch::decode`].
-pub fn spans_of_batch(batch: &[u8], whole: &Bytes) -> Result<Vec<SpanRecord>, CodecError> {
-    BatchView::read(batch)?.decode_spans_with(&|part| whole.slice_ref(part))
+pub fn decode_spans_batch(batch: &[u8], buffer: &Bytes) -> Result<Vec<SpanRecord>, CodecError> {
+    BatchView::read(batch)?.decode_spans_with(&|slice| buffer.slice_ref(slice))
 }
 
 #[cfg(test)]

@@ -58,9 +58,9 @@ impl<'a> Writer<'a> {
     /// Writes each value like [`Writer::f64`].
     #[inline]
     pub fn f64s(&mut self, values: &[f64]) {
-        let at = self.out.len();
-        self.out.resize(at + values.len() * 8, 0);
-        let (chunks, _) = self.out[at..].as_chunks_mut::<8>();
+        let offset = self.out.len();
+        self.out.resize(offset + values.len() * 8, 0);
+        let (chunks, _) = self.out[offset..].as_chunks_mut::<8>();
         chunks.iter_mut().zip(values).for_each(|(chunk, value)| *chunk = value.to_bits().to_le_bytes());
     }
 
@@ -118,11 +118,11 @@ pub fn split_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
 fn split_long_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
     // Values of up to 56 bits, such as millisecond timestamps, are decoded without a loop: the continuation
     // bits are masked out, and three steps each join adjacent groups of bits.
-    if let Some(eight) = bytes.first_chunk::<8>() {
-        let word = u64::from_le_bytes(*eight);
-        let ends = !word & 0x8080_8080_8080_8080;
-        if ends != 0 {
-            let len = (ends.trailing_zeros() / 8 + 1) as usize;
+    if let Some(chunk) = bytes.first_chunk::<8>() {
+        let word = u64::from_le_bytes(*chunk);
+        let stop_bits = !word & 0x8080_8080_8080_8080;
+        if stop_bits != 0 {
+            let len = (stop_bits.trailing_zeros() / 8 + 1) as usize;
             let word = word & 0x7f7f_7f7f_7f7f_7f7f & (u64::MAX >> (64 - 8 * len));
             let word = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
             let word = (word & 0x0000_3fff_0000_3fff) | (word & 0x3fff_0000_3fff_0000) >> 2;
@@ -131,13 +131,13 @@ fn split_long_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
         }
     }
     let mut value = 0u64;
-    for (at, byte) in bytes.iter().enumerate().take(10) {
-        if at == 9 && *byte > 1 {
+    for (index, byte) in bytes.iter().enumerate().take(10) {
+        if index == 9 && *byte > 1 {
             break;
         }
-        value |= u64::from(byte & 0x7f) << (7 * at);
+        value |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Ok((value, &bytes[at + 1..]));
+            return Ok((value, &bytes[index + 1..]));
         }
     }
     if bytes.len() < 10 {
@@ -228,41 +228,41 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// Same as [`Reader::u64`].
     #[inline]
-    pub fn i64s(&mut self, count: usize, mut each: impl FnMut(i64)) -> Result<(), CodecError> {
+    pub fn i64s(&mut self, count: usize, mut visit: impl FnMut(i64)) -> Result<(), CodecError> {
         let bytes = self.rest;
         let zigzag = |raw: u64| (raw >> 1) as i64 ^ -((raw & 1) as i64);
-        let (mut at, mut left) = (0, count);
-        while left > 0 {
+        let (mut offset, mut remaining) = (0, count);
+        while remaining > 0 {
             // Fast path for runs of small deltas: eight bytes without a continuation bit are eight integers.
-            if left >= 8
-                && let Some(eight) = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>())
-                && u64::from_le_bytes(*eight) & 0x8080_8080_8080_8080 == 0
+            if remaining >= 8
+                && let Some(chunk) = bytes.get(offset..).and_then(|rest| rest.first_chunk::<8>())
+                && u64::from_le_bytes(*chunk) & 0x8080_8080_8080_8080 == 0
             {
-                eight.iter().for_each(|byte| each(zigzag(u64::from(*byte))));
-                (at, left) = (at + 8, left - 8);
+                chunk.iter().for_each(|byte| visit(zigzag(u64::from(*byte))));
+                (offset, remaining) = (offset + 8, remaining - 8);
                 continue;
             }
-            left -= 1;
+            remaining -= 1;
             // Nearly all deltas between adjacent values fit in one or two bytes.
-            let raw = match bytes.get(at..) {
+            let raw = match bytes.get(offset..) {
                 Some([first, ..]) if *first < 0x80 => {
-                    at += 1;
+                    offset += 1;
                     u64::from(*first)
                 }
                 Some([first, second, ..]) if *second < 0x80 => {
-                    at += 2;
+                    offset += 2;
                     u64::from(*first & 0x7f) | u64::from(*second) << 7
                 }
                 rest => {
-                    let mut long = Reader { rest: rest.unwrap_or_default() };
-                    let value = long.u64()?;
-                    at = bytes.len() - long.rest.len();
+                    let mut reader = Reader { rest: rest.unwrap_or_default() };
+                    let value = reader.u64()?;
+                    offset = bytes.len() - reader.rest.len();
                     value
                 }
             };
-            each(zigzag(raw));
+            visit(zigzag(raw));
         }
-        self.rest = &bytes[at..];
+        self.rest = &bytes[offset..];
         Ok(())
     }
 
@@ -328,7 +328,7 @@ impl<'a> Reader<'a> {
     /// Same as [`Reader::bytes`], or if the bytes are not valid UTF-8.
     #[inline]
     pub fn str(&mut self) -> Result<&'a str, CodecError> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| CodecError::Invalid("text is not UTF-8"))
+        std::str::from_utf8(self.bytes()?).map_err(|_| CodecError::Invalid("string is not valid UTF-8"))
     }
 
     /// Reads the length of a list whose items use at least `min_bytes` each. The count is checked against the
@@ -339,7 +339,8 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn count(&mut self, min_bytes: usize) -> Result<usize, CodecError> {
         let count = usize::try_from(self.u64()?).map_err(|_| CodecError::Truncated)?;
-        let fits = count.checked_mul(min_bytes.max(1)).is_some_and(|need| need <= self.rest.len());
+        let fits =
+            count.checked_mul(min_bytes.max(1)).is_some_and(|needed_bytes| needed_bytes <= self.rest.len());
         if fits { Ok(count) } else { Err(CodecError::Truncated) }
     }
 }
@@ -368,19 +369,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_are_read_like_single_values(values in prop::collection::vec(any::<(i64, u8)>(), 0..40)) {
+        fn bulk_reads_match_single_reads(values in prop::collection::vec(any::<(i64, u8)>(), 0..40)) {
             let values: Vec<i64> = values.into_iter().map(|(value, shift)| value >> (shift % 64)).collect();
             let mut bytes = Vec::new();
             values.iter().for_each(|value| Writer::new(&mut bytes).i64(*value));
             let as_floats: Vec<f64> = values.iter().map(|value| *value as f64).collect();
             Writer::new(&mut bytes).f64s(&as_floats);
             let mut input = Reader::new(&bytes);
-            let mut read = Vec::new();
-            prop_assert_eq!(input.i64s(values.len(), |value| read.push(value)), Ok(()));
-            prop_assert_eq!(&read, &values);
+            let mut decoded = Vec::new();
+            prop_assert_eq!(input.i64s(values.len(), |value| decoded.push(value)), Ok(()));
+            prop_assert_eq!(&decoded, &values);
             let mut single = input.clone();
-            let singly: Result<Vec<f64>, _> = values.iter().map(|_| single.f64()).collect();
-            prop_assert_eq!(singly, Ok(as_floats.clone()));
+            let one_by_one: Result<Vec<f64>, _> = values.iter().map(|_| single.f64()).collect();
+            prop_assert_eq!(one_by_one, Ok(as_floats.clone()));
             prop_assert_eq!(input.clone().f64s(values.len()), Ok(as_floats));
             prop_assert!(input.f64s(values.len() + 1).is_err());
             prop_assert!(input.i64s(values.len() * 8 + 1, |_| ()).is_err());
@@ -389,15 +390,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn integers_of_any_length_are_split_off(value: u64, shift in 0u32..64, tail in prop::collection::vec(any::<u8>(), 0..9)) {
+        fn splits_varints_of_any_length(value: u64, shift in 0u32..64, tail in prop::collection::vec(any::<u8>(), 0..9)) {
             let value = value >> shift;
             let mut bytes = Vec::new();
             Writer::new(&mut bytes).u64(value);
             let len = bytes.len();
             bytes.extend_from_slice(&tail);
             prop_assert_eq!(split_varint(&bytes), Ok((value, &tail[..])));
-            for cut in 0..len {
-                prop_assert_eq!(split_varint(&bytes[..cut]), Err(CodecError::Truncated));
+            for truncated_len in 0..len {
+                prop_assert_eq!(split_varint(&bytes[..truncated_len]), Err(CodecError::Truncated));
             }
             // A padded, non-minimal encoding is accepted.
             bytes.truncate(len);
@@ -410,14 +411,14 @@ mod tests {
     }
 
     #[test]
-    fn a_count_larger_than_the_input_is_refused() {
+    fn rejects_count_larger_than_input() {
         let mut bytes = Vec::new();
         Writer::new(&mut bytes).u64(1 << 40);
         assert_eq!(Reader::new(&bytes).count(1), Err(CodecError::Truncated));
     }
 
     #[test]
-    fn an_overlong_integer_is_refused() {
+    fn rejects_overlong_varint() {
         assert!(Reader::new(&[0xff; 11]).u64().is_err());
     }
 }

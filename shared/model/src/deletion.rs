@@ -6,7 +6,7 @@ use crate::{Labels, MatchOp, Matcher};
 /// Selects the samples or log records to delete, by series or stream selectors and a time range. Requests to
 /// pin traces use the same type.
 #[derive(Clone, Debug, Default)]
-pub struct Deletion {
+pub struct DeletionSpec {
     /// A series or stream is selected if it satisfies all matchers of at least one selector.
     pub selectors: Vec<Vec<Matcher>>,
     /// Start of the time range in milliseconds, inclusive.
@@ -14,38 +14,38 @@ pub struct Deletion {
     /// End of the time range in milliseconds, inclusive.
     pub end_ms: i64,
     /// If set, the log records that match this LogQL query are deleted instead of samples.
-    pub logs: Option<String>,
+    pub log_query: Option<String>,
     /// If set, nothing is deleted: the traces that match this TraceQL query are pinned, which exempts them
     /// from sampling.
-    pub pins: Option<String>,
+    pub pin_query: Option<String>,
 }
 
 /// Format version of a sample deletion.
-const VERSION: u8 = 1;
+const SAMPLES_VERSION: u8 = 1;
 /// Format version of a log deletion, which ends with the LogQL query.
-const OF_LOGS: u8 = 2;
+const LOGS_VERSION: u8 = 2;
 /// Format version of a trace pin, which ends with the TraceQL query. Version 3 is written only by data nodes,
 /// for trace sampling.
-const OF_PINS: u8 = 4;
-const OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
+const PINS_VERSION: u8 = 4;
+const MATCH_OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
 
-impl Deletion {
+impl DeletionSpec {
     /// Maximum encoded size.
     pub const MAX_BYTES: usize = 64 << 10;
 
     /// Returns whether `labels` match any selector.
     #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
-        let holds = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or(""));
-        self.selectors.iter().any(|selector| selector.iter().all(holds))
+        let is_match = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or(""));
+        self.selectors.iter().any(|selector| selector.iter().all(is_match))
     }
 
     /// Appends the encoded deletion to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
-        out.u8(match (&self.logs, &self.pins) {
-            (Some(_), _) => OF_LOGS,
-            (None, Some(_)) => OF_PINS,
-            (None, None) => VERSION,
+        out.u8(match (&self.log_query, &self.pin_query) {
+            (Some(_), _) => LOGS_VERSION,
+            (None, Some(_)) => PINS_VERSION,
+            (None, None) => SAMPLES_VERSION,
         });
         out.i64(self.start_ms);
         out.i64(self.end_ms);
@@ -54,11 +54,11 @@ impl Deletion {
             out.u64(selector.len() as u64);
             for matcher in selector {
                 out.str(&matcher.name);
-                out.u8(OPS.iter().position(|op| *op == matcher.op).unwrap_or(0) as u8);
+                out.u8(MATCH_OPS.iter().position(|op| *op == matcher.op).unwrap_or(0) as u8);
                 out.str(&matcher.value);
             }
         }
-        if let Some(query) = self.logs.as_ref().or(self.pins.as_ref()) {
+        if let Some(query) = self.log_query.as_ref().or(self.pin_query.as_ref()) {
             out.str(query);
         }
     }
@@ -70,8 +70,10 @@ impl Deletion {
     /// expression.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let version = input.u8()?;
-        if ![VERSION, OF_LOGS, OF_PINS].contains(&version) {
-            return Err(CodecError::Invalid("a deletion has an unknown version: it may be of a newer build"));
+        if ![SAMPLES_VERSION, LOGS_VERSION, PINS_VERSION].contains(&version) {
+            return Err(CodecError::Invalid(
+                "unsupported deletion version; a newer release may have written it",
+            ));
         }
         let (start_ms, end_ms) = (input.i64()?, input.i64()?);
         let mut selectors = Vec::new();
@@ -79,17 +81,17 @@ impl Deletion {
             let mut selector = Vec::new();
             for _ in 0..input.count(3)? {
                 let name = input.str()?;
-                let op = OPS.get(usize::from(input.u8()?)).copied();
-                let op = op.ok_or(CodecError::Invalid("a matcher has an unknown operator"))?;
+                let op = MATCH_OPS.get(usize::from(input.u8()?)).copied();
+                let op = op.ok_or(CodecError::Invalid("unknown matcher operator"))?;
                 let matcher = Matcher::new(name, op, input.str()?);
                 selector
-                    .push(matcher.map_err(|_| CodecError::Invalid("a matcher has no regular expression"))?);
+                    .push(matcher.map_err(|_| CodecError::Invalid("invalid regular expression in matcher"))?);
             }
             selectors.push(selector);
         }
-        let query = if version == VERSION { None } else { Some(input.str()?.to_owned()) };
-        let (logs, pins) = if version == OF_PINS { (None, query) } else { (query, None) };
-        Ok(Self { selectors, start_ms, end_ms, logs, pins })
+        let query = if version == SAMPLES_VERSION { None } else { Some(input.str()?.to_owned()) };
+        let (log_query, pin_query) = if version == PINS_VERSION { (None, query) } else { (query, None) };
+        Ok(Self { selectors, start_ms, end_ms, log_query, pin_query })
     }
 }
 
@@ -97,58 +99,64 @@ impl Deletion {
 mod tests {
     use super::*;
 
-    fn example() -> Deletion {
+    fn example() -> DeletionSpec {
         let matcher = |name: &str, op, value: &str| Matcher::new(name, op, value).unwrap();
         let selectors = vec![
             vec![matcher("job", MatchOp::Equal, "a"), matcher("code", MatchOp::NotRegex, "2..")],
             vec![matcher("__name__", MatchOp::Regex, "up|down"), matcher("x", MatchOp::NotEqual, "")],
         ];
-        Deletion { selectors, start_ms: -5, end_ms: 1_700_000_000_000, logs: None, pins: None }
+        DeletionSpec { selectors, start_ms: -5, end_ms: 1_700_000_000_000, log_query: None, pin_query: None }
     }
 
-    fn encoded(deletion: &Deletion) -> Vec<u8> {
+    fn encode(deletion: &DeletionSpec) -> Vec<u8> {
         let mut bytes = Vec::new();
         deletion.encode(&mut Writer::new(&mut bytes));
         bytes
     }
 
     #[test]
-    fn a_deletion_comes_back_as_it_was() {
-        let bytes = encoded(&example());
+    fn deletion_round_trips() {
+        let bytes = encode(&example());
         let mut input = Reader::new(&bytes);
-        let back = Deletion::decode(&mut input).unwrap();
+        let decoded = DeletionSpec::decode(&mut input).unwrap();
         assert!(input.is_empty());
-        assert_eq!((back.start_ms, back.end_ms, encoded(&back)), (-5, 1_700_000_000_000, bytes.clone()));
+        assert_eq!(
+            (decoded.start_ms, decoded.end_ms, encode(&decoded)),
+            (-5, 1_700_000_000_000, bytes.clone())
+        );
         for (labels, expected) in [
             (Labels::from_pairs([("job", "a"), ("code", "500")]), true),
             (Labels::from_pairs([("job", "a"), ("code", "200")]), false),
             (Labels::from_pairs([("__name__", "up"), ("x", "1")]), true),
             (Labels::from_pairs([("__name__", "up")]), false),
         ] {
-            assert_eq!(back.matches(&labels), expected, "{labels}");
+            assert_eq!(decoded.matches(&labels), expected, "{labels}");
         }
     }
 
     #[test]
-    fn log_records_and_pins_have_their_query() {
+    fn log_and_pin_queries_round_trip() {
         let query = r#"{job="a"} |= "secret""#;
-        let deletion = Deletion { logs: Some(query.to_owned()), ..example() };
-        let back = Deletion::decode(&mut Reader::new(&encoded(&deletion))).unwrap();
-        assert_eq!((back.logs.as_deref(), back.pins), (Some(query), None));
-        let pins = Deletion { pins: Some(query.to_owned()), ..example() };
-        let back = Deletion::decode(&mut Reader::new(&encoded(&pins))).unwrap();
-        assert_eq!((back.logs, back.pins.as_deref()), (None, Some(query)));
+        let deletion = DeletionSpec { log_query: Some(query.to_owned()), ..example() };
+        let decoded = DeletionSpec::decode(&mut Reader::new(&encode(&deletion))).unwrap();
+        assert_eq!((decoded.log_query.as_deref(), decoded.pin_query), (Some(query), None));
+        let pin_query = DeletionSpec { pin_query: Some(query.to_owned()), ..example() };
+        let decoded = DeletionSpec::decode(&mut Reader::new(&encode(&pin_query))).unwrap();
+        assert_eq!((decoded.log_query, decoded.pin_query.as_deref()), (None, Some(query)));
     }
 
     #[test]
-    fn every_cut_is_noticed_and_no_damage_is_a_panic() {
-        let bytes = encoded(&Deletion { logs: Some("{}".to_owned()), ..example() });
-        for at in 0..bytes.len() {
-            assert!(Deletion::decode(&mut Reader::new(&bytes[..at])).is_err(), "cut at {at}");
+    fn rejects_truncation_and_survives_corruption() {
+        let bytes = encode(&DeletionSpec { log_query: Some("{}".to_owned()), ..example() });
+        for offset in 0..bytes.len() {
+            assert!(
+                DeletionSpec::decode(&mut Reader::new(&bytes[..offset])).is_err(),
+                "truncated to {offset} bytes"
+            );
             for bits in [1, 0x80, 0xff] {
-                let mut damaged = bytes.clone();
-                damaged[at] ^= bits;
-                let _ = Deletion::decode(&mut Reader::new(&damaged));
+                let mut corrupt = bytes.clone();
+                corrupt[offset] ^= bits;
+                let _ = DeletionSpec::decode(&mut Reader::new(&corrupt));
             }
         }
     }

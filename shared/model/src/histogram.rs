@@ -37,7 +37,7 @@ impl CounterResetHint {
 
 /// A run of consecutive buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
+pub struct BucketSpan {
     /// Gap after the previous span. For the first span, the index of its first bucket.
     pub offset: i32,
     /// Number of buckets in the span.
@@ -63,9 +63,9 @@ pub struct FloatHistogram {
     /// Sum of all observations.
     pub sum: f64,
     /// Layout of the positive buckets.
-    pub positive_spans: Vec<Span>,
+    pub positive_spans: Vec<BucketSpan>,
     /// Layout of the negative buckets.
-    pub negative_spans: Vec<Span>,
+    pub negative_spans: Vec<BucketSpan>,
     /// Count of each bucket in `positive_spans`.
     pub positive_buckets: Vec<f64>,
     /// Count of each bucket in `negative_spans`.
@@ -92,8 +92,8 @@ pub enum HistogramError {
     #[error("histogram span number {0} has a negative offset")]
     NegativeOffset(usize),
     /// A count is negative.
-    #[error("histogram bucket population {0} is negative")]
-    NegativePopulation(String),
+    #[error("histogram bucket count {0} is negative")]
+    NegativeCount(String),
     /// The custom bounds are unsorted, infinite or too few, or conflict with other fields.
     #[error("histogram custom bounds are invalid: {0}")]
     CustomBounds(&'static str),
@@ -116,31 +116,31 @@ impl FloatHistogram {
         } else if !(-4..=8).contains(&self.schema) {
             return Err(HistogramError::Schema(self.schema));
         } else if !self.custom_values.is_empty() {
-            return Err(HistogramError::CustomBounds("given with an exponential schema"));
+            return Err(HistogramError::CustomBounds("not allowed with an exponential schema"));
         }
         check_spans(&self.positive_spans, self.positive_buckets.len())?;
         check_spans(&self.negative_spans, self.negative_buckets.len())?;
-        let populations = self.positive_buckets.iter().chain(&self.negative_buckets);
-        match populations.chain([&self.zero_count, &self.count]).find(|population| **population < 0.0) {
-            Some(population) => Err(HistogramError::NegativePopulation(population.to_string())),
+        let counts = self.positive_buckets.iter().chain(&self.negative_buckets);
+        match counts.chain([&self.zero_count, &self.count]).find(|count| **count < 0.0) {
+            Some(count) => Err(HistogramError::NegativeCount(count.to_string())),
             None => Ok(()),
         }
     }
 
     fn validate_custom(&self) -> Result<(), HistogramError> {
-        let invalid = |why| Err(HistogramError::CustomBounds(why));
+        let invalid = |reason| Err(HistogramError::CustomBounds(reason));
         if self
             .custom_values
             .windows(2)
             .any(|pair| pair[0].partial_cmp(&pair[1]) != Some(std::cmp::Ordering::Less))
         {
-            return invalid("they must ascend");
+            return invalid("they must be strictly increasing");
         }
         if self.custom_values.iter().any(|bound| !bound.is_finite()) {
             return invalid("they must be finite");
         }
         if !self.negative_spans.is_empty() || !self.negative_buckets.is_empty() || self.zero_count != 0.0 {
-            return invalid("negative buckets and a zero bucket are not allowed beside them");
+            return invalid("they cannot be combined with negative buckets or a zero bucket");
         }
         let mut end = 0i64;
         for span in &self.positive_spans {
@@ -177,12 +177,12 @@ impl FloatHistogram {
     /// # Errors
     /// [`CodecError`] if the input is truncated or a number is out of range.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let signed = |value: i64| {
-            i32::try_from(value).map_err(|_| CodecError::Invalid("number is longer than 32 bits"))
+        let to_i32 = |value: i64| {
+            i32::try_from(value).map_err(|_| CodecError::Invalid("integer is longer than 32 bits"))
         };
         let mut histogram = Self {
             counter_reset_hint: CounterResetHint::from_number(input.u8()?),
-            schema: signed(input.i64()?)?,
+            schema: to_i32(input.i64()?)?,
             zero_threshold: input.f64()?,
             zero_count: input.f64()?,
             count: input.f64()?,
@@ -191,7 +191,7 @@ impl FloatHistogram {
         };
         for spans in [&mut histogram.positive_spans, &mut histogram.negative_spans] {
             for _ in 0..input.count(2)? {
-                spans.push(Span { offset: signed(input.i64()?)?, length: input.u32()? });
+                spans.push(BucketSpan { offset: to_i32(input.i64()?)?, length: input.u32()? });
             }
         }
         for values in
@@ -205,12 +205,16 @@ impl FloatHistogram {
     }
 }
 
-fn check_spans(spans: &[Span], buckets: usize) -> Result<(), HistogramError> {
-    if let Some(at) = spans.iter().skip(1).position(|span| span.offset < 0) {
-        return Err(HistogramError::NegativeOffset(at + 2));
+fn check_spans(spans: &[BucketSpan], buckets: usize) -> Result<(), HistogramError> {
+    if let Some(index) = spans.iter().skip(1).position(|span| span.offset < 0) {
+        return Err(HistogramError::NegativeOffset(index + 2));
     }
-    let named = spans.iter().map(|span| u64::from(span.length)).sum();
-    if named == buckets as u64 { Ok(()) } else { Err(HistogramError::SpanMismatch { spans: named, buckets }) }
+    let expected_buckets = spans.iter().map(|span| u64::from(span.length)).sum();
+    if expected_buckets == buckets as u64 {
+        Ok(())
+    } else {
+        Err(HistogramError::SpanMismatch { spans: expected_buckets, buckets })
+    }
 }
 
 #[cfg(test)]
@@ -225,9 +229,9 @@ mod tests {
             zero_count: 1.0,
             count: 7.0,
             sum: -0.0,
-            positive_spans: vec![Span { offset: -2, length: 2 }],
+            positive_spans: vec![BucketSpan { offset: -2, length: 2 }],
             positive_buckets: vec![1.0, 2.0],
-            negative_spans: vec![Span { offset: 0, length: 1 }, Span { offset: 4, length: 1 }],
+            negative_spans: vec![BucketSpan { offset: 0, length: 1 }, BucketSpan { offset: 4, length: 1 }],
             negative_buckets: vec![1.0, 2.0],
             custom_values: vec![],
         }
@@ -243,13 +247,13 @@ mod tests {
     }
 
     #[test]
-    fn broken_histograms_are_refused() {
+    fn rejects_invalid_histograms() {
         assert_eq!(example().validate(), Ok(()));
-        let broken = FloatHistogram { schema: 9, ..example() };
-        assert_eq!(broken.validate(), Err(HistogramError::Schema(9)));
-        let broken = FloatHistogram { positive_buckets: vec![1.0], ..example() };
-        assert_eq!(broken.validate(), Err(HistogramError::SpanMismatch { spans: 2, buckets: 1 }));
-        let broken = FloatHistogram { negative_buckets: vec![1.0, -1.0], ..example() };
-        assert!(matches!(broken.validate(), Err(HistogramError::NegativePopulation(_))));
+        let invalid = FloatHistogram { schema: 9, ..example() };
+        assert_eq!(invalid.validate(), Err(HistogramError::Schema(9)));
+        let invalid = FloatHistogram { positive_buckets: vec![1.0], ..example() };
+        assert_eq!(invalid.validate(), Err(HistogramError::SpanMismatch { spans: 2, buckets: 1 }));
+        let invalid = FloatHistogram { negative_buckets: vec![1.0, -1.0], ..example() };
+        assert!(matches!(invalid.validate(), Err(HistogramError::NegativeCount(_))));
     }
 }

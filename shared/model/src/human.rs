@@ -12,7 +12,7 @@ use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
 /// Duration units with their lengths in milliseconds, longest first.
-const TIMES: [(&str, u64); 7] = [
+const DURATION_UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
     ("d", 86_400_000),
@@ -22,7 +22,7 @@ const TIMES: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 /// Size units with their sizes in bytes, largest first.
-const SIZES: [(&str, u64); 5] =
+const SIZE_UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// A duration with millisecond precision, such as `30d`, `1h30m` or `250ms`. Every value except 0 needs a
@@ -35,7 +35,7 @@ pub struct HumanDuration {
 
 /// The error for a string that is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a duration; write it as 30s, 15m, 12h or 30d")]
+#[error("{0:?} is not a duration; use a value such as 30s, 15m, 12h or 30d")]
 pub struct DurationError(String);
 
 impl HumanDuration {
@@ -87,7 +87,7 @@ impl FromStr for HumanDuration {
         if text == "0" {
             return Ok(Self::ZERO);
         }
-        let ms = units_ms(text).filter(|ms| i64::try_from(*ms).is_ok());
+        let ms = parse_duration_ms(text).filter(|ms| i64::try_from(*ms).is_ok());
         ms.map(Self::from_millis).ok_or_else(|| DurationError(text.to_owned()))
     }
 }
@@ -95,18 +95,19 @@ impl FromStr for HumanDuration {
 /// Parses a duration such as `1d2h3m4s5ms` into milliseconds. Units must be in descending order and must not
 /// repeat.
 #[must_use]
-pub fn units_ms(text: &str) -> Option<u64> {
-    let (mut rest, mut units, mut sum) = (text, &TIMES[..], 0_u64);
+pub fn parse_duration_ms(text: &str) -> Option<u64> {
+    let (mut rest, mut units, mut sum) = (text, &DURATION_UNITS[..], 0_u64);
     if text.is_empty() {
         return None;
     }
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let end = rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |at| digits + at);
+        let end =
+            rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |index| digits + index);
         let (number, unit) = (rest[..digits].parse::<u64>().ok()?, &rest[digits..end]);
-        let at = units.iter().position(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(number.checked_mul(units[at].1)?)?;
-        (rest, units) = (&rest[end..], &units[at + 1..]);
+        let index = units.iter().position(|(name, _)| *name == unit)?;
+        sum = sum.checked_add(number.checked_mul(units[index].1)?)?;
+        (rest, units) = (&rest[end..], &units[index + 1..]);
     }
     Some(sum)
 }
@@ -115,8 +116,8 @@ pub fn units_ms(text: &str) -> Option<u64> {
 /// `1250ms`.
 impl Display for HumanDuration {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let usual = TIMES.iter().filter(|(name, _)| !matches!(*name, "y" | "w"));
-        let unit = usual.into_iter().find(|(_, ms)| self.ms > 0 && self.ms.is_multiple_of(*ms));
+        let display_units = DURATION_UNITS.iter().filter(|(name, _)| !matches!(*name, "y" | "w"));
+        let unit = display_units.into_iter().find(|(_, ms)| self.ms > 0 && self.ms.is_multiple_of(*ms));
         let (name, ms) = unit.unwrap_or(&("s", 1_000));
         write!(out, "{}{name}", self.ms / ms)
     }
@@ -130,7 +131,7 @@ pub struct ByteSize {
 
 /// The error for a string that is not a valid size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a size; write it as 4GiB, 500MiB or a number of bytes")]
+#[error("{0:?} is not a size; use a value such as 4GiB or 500MiB, or a number of bytes")]
 pub struct SizeError(String);
 
 impl ByteSize {
@@ -170,7 +171,7 @@ impl FromStr for ByteSize {
 
     fn from_str(text: &str) -> Result<Self, SizeError> {
         let text = text.trim();
-        let wrong = || SizeError(text.to_owned());
+        let invalid = || SizeError(text.to_owned());
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
         let (number, unit) = text.split_at(end);
         let factor: u64 = match unit.trim().to_ascii_lowercase().as_str() {
@@ -183,11 +184,11 @@ impl FromStr for ByteSize {
             "mb" => 1_000_000,
             "gb" => 1_000_000_000,
             "tb" => 1_000_000_000_000,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         let bytes = match number.parse::<u64>() {
-            Ok(whole) => whole.checked_mul(factor).ok_or_else(wrong)?,
-            Err(_) => (number.parse::<f64>().map_err(|_| wrong())? * factor as f64) as u64,
+            Ok(integer) => integer.checked_mul(factor).ok_or_else(invalid)?,
+            Err(_) => (number.parse::<f64>().map_err(|_| invalid())? * factor as f64) as u64,
         };
         Ok(Self { bytes })
     }
@@ -196,7 +197,7 @@ impl FromStr for ByteSize {
 /// Formats a single number with the largest unit that divides the size evenly: `64MiB`, `1000B`.
 impl Display for ByteSize {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let unit = SIZES.iter().find(|(_, bytes)| self.bytes > 0 && self.bytes.is_multiple_of(*bytes));
+        let unit = SIZE_UNITS.iter().find(|(_, bytes)| self.bytes > 0 && self.bytes.is_multiple_of(*bytes));
         let (name, bytes) = unit.unwrap_or(&("B", 1));
         write!(out, "{}{name}", self.bytes / bytes)
     }
@@ -204,7 +205,7 @@ impl Display for ByteSize {
 
 /// Formats a millisecond timestamp as RFC 3339 in UTC, with fractional digits only as needed.
 #[must_use]
-pub fn moment(time_ms: i64) -> String {
+pub fn format_timestamp(time_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(time_ms)
         .map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
 }
@@ -213,14 +214,14 @@ pub fn moment(time_ms: i64) -> String {
 ///
 /// # Errors
 /// The parse error of `T`, or a type error for any other kind of value.
-pub fn read_scalar<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+pub fn deserialize_scalar<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: Display>,
     D: Deserializer<'de>,
 {
-    struct Scalar<T>(PhantomData<T>);
+    struct ScalarVisitor<T>(PhantomData<T>);
 
-    impl<T: FromStr<Err: Display>> Visitor<'_> for Scalar<T> {
+    impl<T: FromStr<Err: Display>> Visitor<'_> for ScalarVisitor<T> {
         type Value = T;
 
         fn expecting(&self, out: &mut Formatter<'_>) -> fmt::Result {
@@ -240,12 +241,12 @@ where
         }
     }
 
-    deserializer.deserialize_any(Scalar(PhantomData))
+    deserializer.deserialize_any(ScalarVisitor(PhantomData))
 }
 
 /// Implements serde and `JsonSchema` through `Display` and `FromStr`. `x-value` is the value placeholder
 /// shown in `--help`.
-macro_rules! as_text {
+macro_rules! impl_string_serde {
     ($name:ident, $value:literal) => {
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -255,7 +256,7 @@ macro_rules! as_text {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                read_scalar(deserializer)
+                deserialize_scalar(deserializer)
             }
         }
 
@@ -275,16 +276,16 @@ macro_rules! as_text {
     };
 }
 
-as_text!(HumanDuration, "DURATION");
-as_text!(ByteSize, "BYTES");
+impl_string_serde!(HumanDuration, "DURATION");
+impl_string_serde!(ByteSize, "BYTES");
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_in_every_spelling_and_shown_in_one() {
-        for (text, ms, shown) in [
+    fn parses_and_normalizes_durations() {
+        for (text, ms, formatted) in [
             ("0", 0, "0s"),
             ("0d", 0, "0s"),
             ("250ms", 250, "250ms"),
@@ -296,21 +297,21 @@ mod tests {
             ("2w", 14 * 86_400_000, "14d"),
             ("1y", 365 * 86_400_000, "365d"),
         ] {
-            let read: HumanDuration = text.parse().unwrap();
-            assert_eq!((read.as_millis(), read.to_string().as_str()), (ms, shown), "{text}");
-            assert_eq!(shown.parse(), Ok(read), "{text}");
+            let parsed: HumanDuration = text.parse().unwrap();
+            assert_eq!((parsed.as_millis(), parsed.to_string().as_str()), (ms, formatted), "{text}");
+            assert_eq!(formatted.parse(), Ok(parsed), "{text}");
         }
-        for wrong in
+        for invalid in
             ["", "d", "30", "1.5d", "-1d", "3 d", "1m1h", "1m1m", "1h30", "99999999999999999y", "soon"]
         {
-            let error = wrong.parse::<HumanDuration>().unwrap_err().to_string();
-            assert!(error.contains("not a duration"), "{wrong}: {error}");
+            let error = invalid.parse::<HumanDuration>().unwrap_err().to_string();
+            assert!(error.contains("not a duration"), "{invalid}: {error}");
         }
     }
 
     #[test]
-    fn sizes_are_read_in_every_spelling_and_shown_in_one() {
-        for (text, bytes, shown) in [
+    fn parses_and_normalizes_sizes() {
+        for (text, bytes, formatted) in [
             ("0", 0, "0B"),
             ("1000", 1_000, "1000B"),
             ("65536", 65_536, "64KiB"),
@@ -320,13 +321,13 @@ mod tests {
             ("2KB", 2_000, "2000B"),
             ("18446744073709551615", u64::MAX, "18446744073709551615B"),
         ] {
-            let read: ByteSize = text.parse().unwrap();
-            assert_eq!((read.as_u64(), read.to_string().as_str()), (bytes, shown), "{text}");
-            assert_eq!(shown.parse(), Ok(read), "{text}");
+            let parsed: ByteSize = text.parse().unwrap();
+            assert_eq!((parsed.as_u64(), parsed.to_string().as_str()), (bytes, formatted), "{text}");
+            assert_eq!(formatted.parse(), Ok(parsed), "{text}");
         }
-        for wrong in ["", "GiB", "4 apples", "-1", "1.2.3", "auto", "18446744073709551615K"] {
-            let error = wrong.parse::<ByteSize>().unwrap_err().to_string();
-            assert!(error.contains("not a size"), "{wrong}: {error}");
+        for invalid in ["", "GiB", "4 apples", "-1", "1.2.3", "auto", "18446744073709551615K"] {
+            let error = invalid.parse::<ByteSize>().unwrap_err().to_string();
+            assert!(error.contains("not a size"), "{invalid}: {error}");
         }
     }
 }

@@ -52,7 +52,10 @@ pub struct Tenant(Arc<str>);
 
 /// The error for an invalid tenant name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("tenant {name:?} is not valid: use 1 to 150 letters, digits or any of !-_.*'() and not . or ..")]
+#[error(
+    "tenant {name:?} is not valid: use 1 to 150 letters, digits or any of !-_.*'(); the names . and .. \
+     are not allowed"
+)]
 pub struct TenantError {
     /// The rejected name, truncated to 150 characters.
     pub name: String,
@@ -64,7 +67,7 @@ impl Tenant {
     /// The tenant of requests without the header.
     pub const DEFAULT: &'static str = "default";
     /// The tenant that stores Tricord's self-monitoring metrics, traces and logs.
-    pub const OWN: &'static str = "tricord";
+    pub const SELF_MONITORING: &'static str = "tricord";
 
     /// Validates a name by Mimir's rules, which Grafana users already follow.
     ///
@@ -72,9 +75,9 @@ impl Tenant {
     /// [`TenantError`] if the name is empty, `.` or `..`, is longer than 150 bytes, or contains an
     /// unsupported character.
     pub fn new(name: &str) -> Result<Self, TenantError> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
-        let fits = !name.is_empty() && name.len() <= 150 && name.chars().all(allowed);
-        if fits && name != "." && name != ".." {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
+        let is_valid = !name.is_empty() && name.len() <= 150 && name.chars().all(is_allowed);
+        if is_valid && name != "." && name != ".." {
             Ok(Self(name.into()))
         } else {
             Err(TenantError { name: name.chars().take(150).collect() })
@@ -91,13 +94,13 @@ impl Tenant {
     /// apply.
     #[must_use]
     pub fn is_unnamed(&self) -> bool {
-        matches!(self.as_str(), Self::DEFAULT | Self::OWN)
+        matches!(self.as_str(), Self::DEFAULT | Self::SELF_MONITORING)
     }
 
     /// Returns the self-monitoring tenant.
     #[must_use]
-    pub fn own() -> Self {
-        Self(Self::OWN.into())
+    pub fn self_monitoring() -> Self {
+        Self(Self::SELF_MONITORING.into())
     }
 }
 

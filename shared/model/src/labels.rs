@@ -17,9 +17,9 @@ pub const METRIC_NAME: &str = "__name__";
 ///
 /// All names and values share one string allocation, and cloning only increments a reference count.
 #[derive(Clone)]
-pub struct Labels(Arc<Packed>);
+pub struct Labels(Arc<PackedLabels>);
 
-struct Packed {
+struct PackedLabels {
     /// Alternating names and values, without separators.
     text: Box<str>,
     /// End offset of each name and value in `text`.
@@ -50,9 +50,9 @@ impl Labels {
     /// arrives with its labels.
     #[must_use]
     pub fn from_ascending(pairs: &[(&str, &str)]) -> Option<Self> {
-        let ascending = pairs.windows(2).all(|two| two[0].0 < two[1].0);
-        let filled = pairs.iter().all(|(_, value)| !value.is_empty());
-        (ascending && filled).then(|| Self::from_sorted(pairs))
+        let is_ascending = pairs.windows(2).all(|window| window[0].0 < window[1].0);
+        let has_no_empty_values = pairs.iter().all(|(_, value)| !value.is_empty());
+        (is_ascending && has_no_empty_values).then(|| Self::from_sorted(pairs))
     }
 
     /// Like [`Labels::from_ascending`], but without validation. Use it for pairs taken in order from another
@@ -68,7 +68,7 @@ impl Labels {
             text.push_str(value.as_ref());
             ends.push(text.len() as u32);
         }
-        Self(Arc::new(Packed { text: text.into_boxed_str(), ends: ends.into_boxed_slice() }))
+        Self(Arc::new(PackedLabels { text: text.into_boxed_str(), ends: ends.into_boxed_slice() }))
     }
 
     /// Returns the number of labels.
@@ -86,14 +86,14 @@ impl Labels {
     }
 
     #[inline]
-    fn piece(&self, at: usize) -> &str {
-        let start = if at == 0 { 0 } else { self.0.ends[at - 1] as usize };
-        &self.0.text[start..self.0.ends[at] as usize]
+    fn string_at(&self, index: usize) -> &str {
+        let start = if index == 0 { 0 } else { self.0.ends[index - 1] as usize };
+        &self.0.text[start..self.0.ends[index] as usize]
     }
 
     /// Iterates over the `(name, value)` pairs in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + '_ {
-        (0..self.len()).map(|i| (self.piece(2 * i), self.piece(2 * i + 1)))
+        (0..self.len()).map(|i| (self.string_at(2 * i), self.string_at(2 * i + 1)))
     }
 
     /// Returns the value of a label, or `None` if the label is missing.
@@ -119,8 +119,8 @@ impl Labels {
     /// Returns the labels whose names satisfy `keep`.
     #[must_use]
     pub fn filtered(&self, mut keep: impl FnMut(&str) -> bool) -> Self {
-        let kept: Vec<_> = self.iter().filter(|(n, _)| keep(n)).collect();
-        if kept.len() == self.len() { self.clone() } else { Self::from_sorted(&kept) }
+        let retained: Vec<_> = self.iter().filter(|(n, _)| keep(n)).collect();
+        if retained.len() == self.len() { self.clone() } else { Self::from_sorted(&retained) }
     }
 
     /// Returns these labels without `__name__`.
@@ -135,12 +135,12 @@ impl Labels {
     pub fn fingerprint(&self) -> u128 {
         let mut bytes = Vec::with_capacity(self.0.text.len() + self.0.ends.len() * 2 + 2);
         self.encode(&mut Writer::new(&mut bytes));
-        Self::fingerprint_of_encoded(&bytes)
+        Self::fingerprint_encoded(&bytes)
     }
 
     /// Computes the fingerprint from the output of [`Labels::encode`] without decoding it.
     #[must_use]
-    pub fn fingerprint_of_encoded(encoded: &[u8]) -> u128 {
+    pub fn fingerprint_encoded(encoded: &[u8]) -> u128 {
         xxh3_128(encoded)
     }
 
@@ -195,7 +195,7 @@ impl Labels {
     pub fn decode_all(bytes: &[u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
         let labels = Self::decode(input)?;
-        if input.is_empty() { Ok(labels) } else { Err(CodecError::Invalid("bytes after the end of labels")) }
+        if input.is_empty() { Ok(labels) } else { Err(CodecError::Invalid("trailing bytes after labels")) }
     }
 }
 
@@ -224,24 +224,24 @@ impl Ord for Labels {
     /// Compares pair by pair, first by name and then by value. As in Prometheus, a set that is a prefix of
     /// another sorts first.
     fn cmp(&self, other: &Self) -> Ordering {
-        let (own, theirs) = (&*self.0, &*other.0);
-        let common = common_prefix(own.text.as_bytes(), theirs.text.as_bytes());
+        let (left, right) = (&*self.0, &*other.0);
+        let common_len = common_prefix_len(left.text.as_bytes(), right.text.as_bytes());
         // Strings that end at the same offset within the common prefix are equal, so the next string decides
         // the order.
-        let ends = own.ends.iter().zip(&theirs.ends);
-        let equal = ends.take_while(|(a, b)| a == b && **a as usize <= common).count();
-        if equal == own.ends.len().min(theirs.ends.len()) {
-            return own.ends.len().cmp(&theirs.ends.len());
+        let ends = left.ends.iter().zip(&right.ends);
+        let equal_strings = ends.take_while(|(a, b)| a == b && **a as usize <= common_len).count();
+        if equal_strings == left.ends.len().min(right.ends.len()) {
+            return left.ends.len().cmp(&right.ends.len());
         }
-        self.piece(equal).cmp(other.piece(equal))
+        self.string_at(equal_strings).cmp(other.string_at(equal_strings))
     }
 }
 
-fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let len = a.len().min(b.len());
     let ((a_words, _), (b_words, _)) = (a[..len].as_chunks::<8>(), b[..len].as_chunks::<8>());
-    let alike = a_words.iter().zip(b_words).take_while(|(a, b)| a == b).count() * 8;
-    alike + a[alike..len].iter().zip(&b[alike..len]).take_while(|(a, b)| a == b).count()
+    let equal_bytes = a_words.iter().zip(b_words).take_while(|(a, b)| a == b).count() * 8;
+    equal_bytes + a[equal_bytes..len].iter().zip(&b[equal_bytes..len]).take_while(|(a, b)| a == b).count()
 }
 
 impl PartialOrd for Labels {
@@ -299,10 +299,10 @@ impl LabelsBuilder {
     /// Sets a label; an empty value removes it.
     pub fn set(&mut self, name: &str, value: &str) -> &mut Self {
         match self.pairs.binary_search_by(|(n, _)| n.as_str().cmp(name)) {
-            Ok(at) if value.is_empty() => drop(self.pairs.remove(at)),
-            Ok(at) => value.clone_into(&mut self.pairs[at].1),
+            Ok(index) if value.is_empty() => drop(self.pairs.remove(index)),
+            Ok(index) => value.clone_into(&mut self.pairs[index].1),
             Err(_) if value.is_empty() => {}
-            Err(at) => self.pairs.insert(at, (name.to_owned(), value.to_owned())),
+            Err(index) => self.pairs.insert(index, (name.to_owned(), value.to_owned())),
         }
         self
     }
@@ -331,11 +331,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ascending_pairs_need_no_builder() {
+    fn from_ascending_validates_pairs() {
         let pairs = [("a", "1"), ("b", "2")];
         assert_eq!(Labels::from_ascending(&pairs), Some(Labels::from_pairs(pairs)));
-        for wrong in [[("b", "1"), ("a", "2")], [("a", "1"), ("a", "2")], [("a", ""), ("b", "2")]] {
-            assert_eq!(Labels::from_ascending(&wrong), None, "{wrong:?}");
+        for invalid in [[("b", "1"), ("a", "2")], [("a", "1"), ("a", "2")], [("a", ""), ("b", "2")]] {
+            assert_eq!(Labels::from_ascending(&invalid), None, "{invalid:?}");
         }
     }
 
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_by_pairs_and_not_by_concatenated_text() {
+    fn orders_by_pairs_not_by_concatenated_text() {
         let short = Labels::from_pairs([("a", "1"), ("b", "1")]);
         let long = Labels::from_pairs([("a", "10")]);
         assert!(short < long);
@@ -356,22 +356,22 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn order_is_that_of_the_pairs(
+        fn ordering_matches_pairwise_comparison(
             a in proptest::collection::btree_map("[ab]{1,3}", "[abü]{1,10}", 0..5),
             b in proptest::collection::btree_map("[ab]{1,3}", "[abü]{1,10}", 0..5),
             common in proptest::collection::btree_map("[AB]{1,3}", "[ab]{1,3}", 0..5),
         ) {
-            let of = |own: &std::collections::BTreeMap<String, String>| {
-                Labels::from_pairs(common.iter().chain(own).map(|(name, value)| (&**name, &**value)))
+            let with_common = |extra: &std::collections::BTreeMap<String, String>| {
+                Labels::from_pairs(common.iter().chain(extra).map(|(name, value)| (&**name, &**value)))
             };
-            let (a, b) = (of(&a), of(&b));
+            let (a, b) = (with_common(&a), with_common(&b));
             proptest::prop_assert_eq!(a.cmp(&b), a.iter().cmp(b.iter()));
             proptest::prop_assert_eq!(a.cmp(&a), Ordering::Equal);
         }
     }
 
     #[test]
-    fn equal_text_with_other_boundaries_differs() {
+    fn equality_respects_string_boundaries() {
         let left = Labels::from_pairs([("ab", "c")]);
         let right = Labels::from_pairs([("a", "bc")]);
         assert_ne!(left, right);
@@ -379,17 +379,17 @@ mod tests {
     }
 
     #[test]
-    fn encoding_round_trips_and_refuses_unsorted_input() {
+    fn encoding_round_trips_and_rejects_unsorted_input() {
         let labels = Labels::from_pairs([("__name__", "up"), ("job", "ü")]);
         let mut bytes = Vec::new();
         labels.encode(&mut Writer::new(&mut bytes));
-        assert_eq!(Labels::fingerprint_of_encoded(&bytes), labels.fingerprint());
-        let followed = [&bytes[..], &[7]].concat();
-        let mut input = Reader::new(&followed);
+        assert_eq!(Labels::fingerprint_encoded(&bytes), labels.fingerprint());
+        let with_trailing_byte = [&bytes[..], &[7]].concat();
+        let mut input = Reader::new(&with_trailing_byte);
         assert_eq!((Labels::skip(&mut input), input.rest()), (Ok(&bytes[..]), &[7u8][..]));
         assert!(Labels::skip(&mut Reader::new(&bytes[..bytes.len() - 1])).is_err());
         assert_eq!(Labels::decode_all(&bytes), Ok(labels.clone()));
-        assert!(Labels::decode_all(&followed).is_err());
+        assert!(Labels::decode_all(&with_trailing_byte).is_err());
         assert_eq!(Labels::decode(&mut Reader::new(&bytes)), Ok(labels));
         let unsorted = [2, 1, b'b', 1, b'x', 1, b'a', 1, b'x'];
         assert!(Labels::decode(&mut Reader::new(&unsorted)).is_err());

@@ -37,30 +37,33 @@ mod span_weight;
 mod threshold;
 
 pub use batch::{
-    Batch, BatchView, BatchWriter, LabelsView, Parts, PlainSamples, SamplesView, SeriesBatch, SeriesData,
-    SeriesView, spans_of_batch, write_spans_batch,
+    Batch, BatchView, BatchWriter, IdempotencyKeys, LabelsView, PlainSamples, SamplesView, SeriesBatch,
+    SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
 };
-pub use credentials::{Credential, Credentials, Right};
-pub use deletion::Deletion;
-pub use histogram::{
-    CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError, Span as BucketSpan,
+pub use credentials::{Permission, TokenCredential, TokenCredentials};
+pub use deletion::DeletionSpec;
+pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
+pub use human::{
+    ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,
+    parse_duration_ms,
 };
-pub use human::{ByteSize, DurationError, HumanDuration, SizeError, moment, read_scalar, units_ms};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
 pub use labels::{Labels, LabelsBuilder, METRIC_NAME};
 pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
-pub use receipt::{Receipt, Receipts, ReceiptsWriter};
+pub use receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
-pub use retention::{LogRetention, PastLogs, Retention, RetentionClass, RetentionSettings};
-pub use sample::{Exemplar, MetricKind, MetricMetadata, Points, STALE_NAN, Sample, Value, is_stale};
+pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
+pub use sample::{
+    Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,
+};
 pub use sample_codec::{
     decode_exemplars, decode_samples, decode_samples_into, encode_exemplars, encode_samples,
 };
-pub use sent_labels::{leading_labels, read_sent_labels};
+pub use sent_labels::{leading_labels, parse_wire_labels};
 pub use span::{SpanRecord, TraceId};
 pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spans};
 pub use span_view::{SpanView, SpansView, add_note, encode_spans_with_note, span_note};
 pub use span_weight::{HeadSampling, span_weight};
-pub use threshold::Threshold;
+pub use threshold::SamplingThreshold;

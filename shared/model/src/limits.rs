@@ -73,7 +73,7 @@ impl LimitOverrides {
     /// Returns whether only the limits of format level 1 are overridden. Releases at that level drop all
     /// other overrides.
     #[must_use]
-    pub fn is_of_first_level(&self) -> bool {
+    pub fn fits_format_level_1(&self) -> bool {
         let Self { rate, burst, max_labels, max_label_name_bytes, max_label_value_bytes, .. } = *self;
         *self
             == Self {

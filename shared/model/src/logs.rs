@@ -17,7 +17,7 @@ pub use writer::LogsWriter;
 pub const DETECTED_LEVEL: &str = "detected_level";
 /// Name of a virtual metadata entry that exists only if a query refers to it. Its value is the log line with
 /// each variable token replaced by `<_>`.
-pub const PATTERN: &str = "__pattern__";
+pub const PATTERN_LABEL: &str = "__pattern__";
 /// Names under which clients send the log level, in order of precedence. They are matched case-insensitively.
 pub const LEVEL_NAMES: [&str; 7] =
     ["level", "severity", "lvl", "severity_text", "SeverityText", "log.level", "log_level"];
@@ -38,8 +38,8 @@ impl LogRow<'_> {
     /// because the ingester adds it.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        let sent = self.metadata.iter().filter(|(name, _)| *name != DETECTED_LEVEL);
-        let metadata: usize = sent.map(|(name, value)| name.len() + value.len()).sum();
+        let client_metadata = self.metadata.iter().filter(|(name, _)| *name != DETECTED_LEVEL);
+        let metadata: usize = client_metadata.map(|(name, value)| name.len() + value.len()).sum();
         (self.line.len() + metadata) as u64
     }
 }

@@ -81,12 +81,12 @@ impl Matcher {
     /// Returns whether a label value satisfies the matcher. Pass an empty string for a missing label.
     #[must_use]
     pub fn matches(&self, value: &str) -> bool {
-        let found = self.regex.as_ref().is_some_and(|regex| regex.is_match(value));
+        let is_regex_match = self.regex.as_ref().is_some_and(|regex| regex.is_match(value));
         match self.op {
             MatchOp::Equal => self.value == value,
             MatchOp::NotEqual => self.value != value,
-            MatchOp::Regex => found,
-            MatchOp::NotRegex => !found,
+            MatchOp::Regex => is_regex_match,
+            MatchOp::NotRegex => !is_regex_match,
         }
     }
 
@@ -149,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_cannot_break_out_of_its_anchors() {
+    fn pattern_cannot_escape_anchors() {
         assert!(Matcher::new("l", MatchOp::Regex, "a)|(b").is_err());
     }
 
     #[test]
-    fn an_expression_that_explodes_is_refused() {
+    fn rejects_oversized_regex() {
         assert!(Matcher::new("l", MatchOp::Regex, "((((a{1000}){1000}){1000}){1000})").is_err());
     }
 }

@@ -1,8 +1,8 @@
 //! Zero-copy protobuf reader.
 //!
 //! Generated decoders build a struct for every nested message before a request can be validated, so two bytes
-//! of input can take hundreds of bytes of memory. [`Fields`] reads fields in place, allocates nothing and
-//! checks every length.
+//! of input can take hundreds of bytes of memory. [`ProtoFields`] reads fields in place, allocates nothing
+//! and checks every length.
 //!
 //! Use the `try_` methods for untrusted input: they report malformed bytes as a [`WireError`]. The iterator
 //! and the lookup functions are for messages that ingestion has already validated: they stop at malformed
@@ -37,7 +37,7 @@ pub enum WireError {
 /// The `try_` methods fail with [`WireError::WrongType`] for any other wire type. Their `number` is the field
 /// number to report.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Wire<'a> {
+pub enum WireValue<'a> {
     /// Wire type 0.
     Varint(u64),
     /// Wire type 1.
@@ -48,7 +48,7 @@ pub enum Wire<'a> {
     Fixed32(u32),
 }
 
-impl<'a> Wire<'a> {
+impl<'a> WireValue<'a> {
     /// Returns the bytes of a length-delimited field, or an empty slice for other wire types.
     #[must_use]
     #[inline]
@@ -113,19 +113,19 @@ pub fn unzigzag(value: u64) -> i64 {
 
 /// A cursor over the fields of a message, in encoded order.
 #[derive(Clone, Copy, Debug)]
-pub struct Fields<'a>(
+pub struct ProtoFields<'a>(
     /// The unread bytes.
     pub &'a [u8],
 );
 
-impl<'a> Fields<'a> {
+impl<'a> ProtoFields<'a> {
     /// Returns the next field with its number, or `None` at the end of the message.
     ///
     /// # Errors
     /// [`WireError::Truncated`] or [`WireError::Malformed`]. Unlike the iterator, it also rejects field
     /// numbers outside protobuf's range.
     #[inline]
-    pub fn try_next(&mut self) -> Result<Option<(u32, Wire<'a>)>, WireError> {
+    pub fn try_next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, WireError> {
         if self.0.is_empty() {
             return Ok(None);
         }
@@ -170,17 +170,17 @@ impl<'a> Fields<'a> {
     /// Reads the value that follows `tag`. It is the body of both `next` and `try_next`, so it must not
     /// become a call.
     #[inline(always)]
-    fn value(&mut self, tag: u64) -> Result<Wire<'a>, WireError> {
+    fn value(&mut self, tag: u64) -> Result<WireValue<'a>, WireError> {
         Ok(match tag & 7 {
-            0 => Wire::Varint(self.varint()?),
-            1 => Wire::Fixed64(self.fixed64()?),
+            0 => WireValue::Varint(self.varint()?),
+            1 => WireValue::Fixed64(self.fixed64()?),
             2 => {
                 let len = usize::try_from(self.varint()?).map_err(|_| WireError::Truncated)?;
                 let (bytes, rest) = self.0.split_at_checked(len).ok_or(WireError::Truncated)?;
                 self.0 = rest;
-                Wire::Bytes(bytes)
+                WireValue::Bytes(bytes)
             }
-            5 => Wire::Fixed32(u32::from_le_bytes(self.array()?)),
+            5 => WireValue::Fixed32(u32::from_le_bytes(self.array()?)),
             // Groups were never part of proto3.
             _ => return Err(WireError::Malformed),
         })
@@ -188,14 +188,14 @@ impl<'a> Fields<'a> {
 
     #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
-        let (taken, rest) = self.0.split_first_chunk::<N>().ok_or(WireError::Truncated)?;
+        let (bytes, rest) = self.0.split_first_chunk::<N>().ok_or(WireError::Truncated)?;
         self.0 = rest;
-        Ok(*taken)
+        Ok(*bytes)
     }
 }
 
-impl<'a> Iterator for Fields<'a> {
-    type Item = (u32, Wire<'a>);
+impl<'a> Iterator for ProtoFields<'a> {
+    type Item = (u32, WireValue<'a>);
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
@@ -210,7 +210,9 @@ impl<'a> Iterator for Fields<'a> {
 
 /// Iterates over the bytes of every occurrence of field `number`, such as a repeated message.
 pub fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
-    Fields(message).filter(move |(found, _)| *found == number).map(|(_, wire)| wire.bytes())
+    ProtoFields(message)
+        .filter(move |(field_number, _)| *field_number == number)
+        .map(|(_, value)| value.bytes())
 }
 
 /// Returns string field `number`, or an empty string if it is missing or not valid UTF-8.
@@ -229,7 +231,10 @@ pub fn bytes(message: &[u8], number: u32) -> &[u8] {
 /// Returns numeric field `number`, or 0 if it is missing.
 #[must_use]
 pub fn number(message: &[u8], number: u32) -> u64 {
-    Fields(message).filter(|(found, _)| *found == number).last().map_or(0, |(_, wire)| wire.number())
+    ProtoFields(message)
+        .filter(|(field_number, _)| *field_number == number)
+        .last()
+        .map_or(0, |(_, value)| value.number())
 }
 
 /// Returns the OTLP attribute `key` as a string, or `None` if it is missing, empty or not a scalar. `number`
@@ -238,7 +243,7 @@ pub fn number(message: &[u8], number: u32) -> u64 {
 pub fn attribute_text<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Cow<'a, str>> {
     value_text(messages(message, number).find(|pair| {
         let mut keys = messages(pair, 1);
-        keys.next().is_some_and(|found| found == key.as_bytes())
+        keys.next().is_some_and(|pair_key| pair_key == key.as_bytes())
     })?)
 }
 
@@ -247,7 +252,7 @@ pub fn attribute_text<'a>(message: &'a [u8], number: u32, key: &str) -> Option<C
 /// always the case.
 #[must_use]
 #[inline]
-pub fn short_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
+pub fn parse_short_key_value(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     const KEY: u8 = 1 << 3 | 2;
     const VALUE: u8 = 2 << 3 | 2;
     let [KEY, key_len @ 0..0x80, rest @ ..] = pair else { return None };
@@ -260,9 +265,9 @@ pub fn short_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
 /// number.
 #[must_use]
 pub fn value_text(pair: &[u8]) -> Option<Cow<'_, str>> {
-    let (number, value) = Fields(messages(pair, 2).last()?).last()?;
+    let (number, value) = ProtoFields(messages(pair, 2).last()?).last()?;
     let text: Cow<'_, str> = match (number, value) {
-        (1, Wire::Bytes(text)) => std::str::from_utf8(text).ok()?.into(),
+        (1, WireValue::Bytes(text)) => std::str::from_utf8(text).ok()?.into(),
         (2, value) => if value.number() != 0 { "true" } else { "false" }.into(),
         (3, value) => (value.number() as i64).to_string().into(),
         (4, value) => f64::from_bits(value.number()).to_string().into(),
@@ -322,21 +327,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_come_one_after_another() {
+    fn reads_fields_in_order() {
         let mut bytes = Vec::new();
         put::varint(1, u64::MAX, &mut bytes);
         put::bytes(2, b"text", &mut bytes);
         put::fixed64(300, 7, &mut bytes);
-        let mut message = Fields(&bytes);
-        assert_eq!(message.try_next(), Ok(Some((1, Wire::Varint(u64::MAX)))));
-        assert_eq!(message.try_next(), Ok(Some((2, Wire::Bytes(b"text")))));
-        assert_eq!(message.try_next(), Ok(Some((300, Wire::Fixed64(7)))));
+        let mut message = ProtoFields(&bytes);
+        assert_eq!(message.try_next(), Ok(Some((1, WireValue::Varint(u64::MAX)))));
+        assert_eq!(message.try_next(), Ok(Some((2, WireValue::Bytes(b"text")))));
+        assert_eq!(message.try_next(), Ok(Some((300, WireValue::Fixed64(7)))));
         assert_eq!(message.try_next(), Ok(None));
     }
 
     #[test]
-    fn broken_fields_are_named() {
-        let check = |bytes: &[u8], expected| assert_eq!(Fields(bytes).try_next(), Err(expected), "{bytes:?}");
+    fn reports_truncated_and_malformed_fields() {
+        let check =
+            |bytes: &[u8], expected| assert_eq!(ProtoFields(bytes).try_next(), Err(expected), "{bytes:?}");
         check(&[0x08], WireError::Truncated);
         check(&[0x0a, 5, 1], WireError::Truncated);
         check(&[0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1], WireError::Truncated);
@@ -347,13 +353,13 @@ mod tests {
 
     #[test]
     fn iteration_accepts_field_zero_and_ends_at_an_error() {
-        let fields: Vec<_> = Fields(&[0x00, 7, 0x08, 1, 0x0a, 5, 1]).collect();
-        assert_eq!(fields, [(0, Wire::Varint(7)), (1, Wire::Varint(1))]);
+        let fields: Vec<_> = ProtoFields(&[0x00, 7, 0x08, 1, 0x0a, 5, 1]).collect();
+        assert_eq!(fields, [(0, WireValue::Varint(7)), (1, WireValue::Varint(1))]);
     }
 
     #[test]
-    fn zigzag_turns_back() {
-        let all: Vec<i64> = [0, 1, 2, 3, u64::MAX].into_iter().map(unzigzag).collect();
-        assert_eq!(all, [0, -1, 1, -2, i64::MIN]);
+    fn decodes_zigzag_integers() {
+        let decoded: Vec<i64> = [0, 1, 2, 3, u64::MAX].into_iter().map(unzigzag).collect();
+        assert_eq!(decoded, [0, -1, 1, -2, i64::MIN]);
     }
 }

@@ -8,25 +8,25 @@
 use std::borrow::Cow;
 
 use crate::codec::{CodecError, Reader, Writer};
-use crate::protobuf::{Fields, attribute_text, bytes};
+use crate::protobuf::{ProtoFields, attribute_text, bytes};
 use crate::{SpanRecord, TraceId, span_weight};
 
 /// Values of OTLP's `SpanKind` and `StatusCode` enums.
-const CONSUMER: u64 = 5;
-const ERROR: u64 = 2;
+const SPAN_KIND_CONSUMER: u64 = 5;
+const STATUS_CODE_ERROR: u64 = 2;
 /// Maximum number of links per span that produce receipts. Further links are ignored.
-const MAX_MESSAGES: usize = 1000;
+const MAX_LINKS: usize = 1000;
 
 /// Longer service names are omitted, because the name is copied for every link.
 const MAX_SERVICE_BYTES: usize = 2048;
 
 /// Records that a consumer span received a message from a producer span in another trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt<'a> {
+pub struct SpanLinkReceipt<'a> {
     /// The producer's trace ID, which determines the receipt's shard.
-    pub sender_trace: TraceId,
+    pub producer_trace_id: TraceId,
     /// The producer's span ID.
-    pub sender: [u8; 8],
+    pub producer_span_id: [u8; 8],
     /// The consumer's trace ID.
     pub trace_id: TraceId,
     /// The consumer's span ID.
@@ -43,51 +43,52 @@ pub struct Receipt<'a> {
     pub service: Cow<'a, str>,
 }
 
-impl<'a> Receipt<'a> {
+impl<'a> SpanLinkReceipt<'a> {
     /// Returns a receipt for each link of a consumer span. Links within the span's own trace are skipped,
     /// because its shard already has both spans.
     #[must_use]
-    pub fn of(span: &'a SpanRecord) -> Vec<Self> {
-        const LINK: u32 = 13;
-        let (mut kind, mut state, mut status, mut senders) = (0, &[][..], 0, Vec::new());
-        for (number, field) in Fields(&span.span) {
+    pub fn from_span(span: &'a SpanRecord) -> Vec<Self> {
+        const LINKS_FIELD: u32 = 13;
+        let (mut kind, mut trace_state, mut status, mut producers) = (0, &[][..], 0, Vec::new());
+        for (number, field) in ProtoFields(&span.span) {
             match number {
-                3 => state = field.bytes(),
+                3 => trace_state = field.bytes(),
                 6 => kind = field.number(),
                 // The kind nearly always precedes the attributes and links, so other kinds of spans exit
                 // early.
-                9 | LINK if kind != CONSUMER && kind != 0 => return Vec::new(),
-                LINK if senders.len() < MAX_MESSAGES => {
-                    let (trace, sender) = (bytes(field.bytes(), 1), bytes(field.bytes(), 2));
-                    if let (Ok(trace), Ok(sender)) = (trace.try_into(), sender.try_into()) {
-                        senders.push((TraceId(trace), sender));
+                9 | LINKS_FIELD if kind != SPAN_KIND_CONSUMER && kind != 0 => return Vec::new(),
+                LINKS_FIELD if producers.len() < MAX_LINKS => {
+                    let (trace, producer_span_id) = (bytes(field.bytes(), 1), bytes(field.bytes(), 2));
+                    if let (Ok(trace), Ok(producer_span_id)) = (trace.try_into(), producer_span_id.try_into())
+                    {
+                        producers.push((TraceId(trace), producer_span_id));
                     }
                 }
                 15 => status = crate::protobuf::number(field.bytes(), 3),
                 _ => {}
             }
         }
-        senders.retain(|(trace, _)| *trace != span.trace_id && *trace != TraceId::default());
-        if kind != CONSUMER || senders.is_empty() {
+        producers.retain(|(trace, _)| *trace != span.trace_id && *trace != TraceId::default());
+        if kind != SPAN_KIND_CONSUMER || producers.is_empty() {
             return Vec::new();
         }
-        senders.sort_unstable();
-        senders.dedup();
+        producers.sort_unstable();
+        producers.dedup();
         let service = attribute_text(&span.resource, 1, "service.name");
         let service = service.filter(|name| name.len() <= MAX_SERVICE_BYTES).unwrap_or_default();
-        let weight = span_weight(&span.trace_id, std::str::from_utf8(state).unwrap_or_default());
-        let receipt = |(sender_trace, sender)| Self {
-            sender_trace,
-            sender,
+        let weight = span_weight(&span.trace_id, std::str::from_utf8(trace_state).unwrap_or_default());
+        let receipt = |(producer_trace_id, producer_span_id)| Self {
+            producer_trace_id,
+            producer_span_id,
             trace_id: span.trace_id,
             span_id: span.span_id,
             start_ns: span.start_ns,
             end_ns: span.end_ns,
             weight,
-            failed: status == ERROR,
+            failed: status == STATUS_CODE_ERROR,
             service: service.clone(),
         };
-        senders.into_iter().map(receipt).collect()
+        producers.into_iter().map(receipt).collect()
     }
 
     /// Returns the start of the consumer span in milliseconds since the Unix epoch.
@@ -99,30 +100,30 @@ impl<'a> Receipt<'a> {
 
 /// Encodes receipts. The service name is written only if it differs from that of the previous receipt.
 #[derive(Clone, Debug, Default)]
-pub struct ReceiptsWriter {
+pub struct ReceiptWriter {
     bytes: Vec<u8>,
     service: String,
 }
 
-impl ReceiptsWriter {
+impl ReceiptWriter {
     /// Appends a receipt.
-    pub fn push(&mut self, receipt: &Receipt<'_>) {
-        let mut one = Vec::with_capacity(96);
-        let out = &mut Writer::new(&mut one);
-        let is_other = receipt.service != self.service;
-        out.u8(u8::from(receipt.failed) | u8::from(is_other) << 1);
-        out.raw(&receipt.sender_trace.0);
-        out.raw(&receipt.sender);
+    pub fn push(&mut self, receipt: &SpanLinkReceipt<'_>) {
+        let mut record = Vec::with_capacity(96);
+        let out = &mut Writer::new(&mut record);
+        let has_new_service = receipt.service != self.service;
+        out.u8(u8::from(receipt.failed) | u8::from(has_new_service) << 1);
+        out.raw(&receipt.producer_trace_id.0);
+        out.raw(&receipt.producer_span_id);
         out.raw(&receipt.trace_id.0);
         out.raw(&receipt.span_id);
         out.u64(receipt.start_ns);
         out.u64(receipt.end_ns.saturating_sub(receipt.start_ns));
         out.u64(receipt.weight);
-        if is_other {
+        if has_new_service {
             out.str(&receipt.service);
             (*receipt.service).clone_into(&mut self.service);
         }
-        Writer::new(&mut self.bytes).bytes(&one);
+        Writer::new(&mut self.bytes).bytes(&record);
     }
 
     /// Returns the encoded receipts.
@@ -134,36 +135,36 @@ impl ReceiptsWriter {
 
 /// An iterator that decodes the output of a [`ReceiptWriter`].
 #[derive(Clone, Debug)]
-pub struct Receipts<'a> {
+pub struct ReceiptReader<'a> {
     input: Reader<'a>,
     service: &'a str,
 }
 
-impl<'a> Receipts<'a> {
+impl<'a> ReceiptReader<'a> {
     /// Creates a reader over encoded receipts.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { input: Reader::new(bytes), service: "" }
     }
 
-    fn read(&mut self) -> Result<Receipt<'a>, CodecError> {
+    fn read_receipt(&mut self) -> Result<SpanLinkReceipt<'a>, CodecError> {
         // Each receipt is length-prefixed, so that newer releases can append fields.
-        let one = &mut Reader::new(self.input.bytes()?);
-        let flags = one.u8()?;
-        let (mut ids, mut spans) = ([TraceId::default(); 2], [[0; 8]; 2]);
-        for (trace, span) in ids.iter_mut().zip(&mut spans) {
-            trace.0.copy_from_slice(one.raw(16)?);
-            span.copy_from_slice(one.raw(8)?);
+        let record = &mut Reader::new(self.input.bytes()?);
+        let flags = record.u8()?;
+        let (mut trace_ids, mut span_ids) = ([TraceId::default(); 2], [[0; 8]; 2]);
+        for (trace, span) in trace_ids.iter_mut().zip(&mut span_ids) {
+            trace.0.copy_from_slice(record.raw(16)?);
+            span.copy_from_slice(record.raw(8)?);
         }
-        let ([sender_trace, trace_id], [sender, span_id]) = (ids, spans);
-        let start_ns = one.u64()?;
-        let (end_ns, weight) = (start_ns.saturating_add(one.u64()?), one.u64()?);
+        let ([producer_trace_id, trace_id], [producer_span_id, span_id]) = (trace_ids, span_ids);
+        let start_ns = record.u64()?;
+        let (end_ns, weight) = (start_ns.saturating_add(record.u64()?), record.u64()?);
         if flags & 2 != 0 {
-            self.service = one.str()?;
+            self.service = record.str()?;
         }
-        Ok(Receipt {
-            sender_trace,
-            sender,
+        Ok(SpanLinkReceipt {
+            producer_trace_id,
+            producer_span_id,
             trace_id,
             span_id,
             start_ns,
@@ -175,17 +176,17 @@ impl<'a> Receipts<'a> {
     }
 }
 
-impl<'a> Iterator for Receipts<'a> {
-    type Item = Result<Receipt<'a>, CodecError>;
+impl<'a> Iterator for ReceiptReader<'a> {
+    type Item = Result<SpanLinkReceipt<'a>, CodecError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.input.is_empty() {
             return None;
         }
-        let read = self.read();
-        if read.is_err() {
+        let result = self.read_receipt();
+        if result.is_err() {
             self.input = Reader::new(&[]);
         }
-        Some(read)
+        Some(result)
     }
 }

@@ -24,8 +24,8 @@ const SIZE_LIMIT_BYTES: usize = 4 << 20;
 
 /// Dashboards and rules repeat the same patterns, and compiling a pattern takes longer than running a small
 /// query.
-static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
-    LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, Memory));
+static REGEX_CACHE: LazyLock<Cache<String, Regex, RegexWeighter>> =
+    LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, RegexWeighter));
 
 /// The error for an invalid regular expression in a matcher.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,9 +36,9 @@ pub struct MatcherError {
 }
 
 #[derive(Clone)]
-struct Memory;
+struct RegexWeighter;
 
-impl Weighter<String, Regex> for Memory {
+impl Weighter<String, Regex> for RegexWeighter {
     fn weight(&self, pattern: &String, regex: &Regex) -> u64 {
         // Search state is not counted, because each clone has its own.
         (pattern.len() + regex.memory_usage() + 4096) as u64
@@ -98,10 +98,10 @@ fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex,
     let mut config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT_BYTES));
     if let Some(bytes) = cache_bytes {
         config = config.hybrid_cache_capacity(bytes);
-    } else if let Some(known) = COMPILED.get(translated) {
-        return Ok(known);
+    } else if let Some(cached) = REGEX_CACHE.get(translated) {
+        return Ok(cached);
     }
-    let refused = |error: regex_automata::meta::BuildError| {
+    let to_matcher_error = |error: regex_automata::meta::BuildError| {
         let message = match (error.syntax_error(), error.size_limit()) {
             (Some(regex_syntax::Error::Parse(error)), _) => error.kind().to_string(),
             (Some(regex_syntax::Error::Translate(error)), _) => error.kind().to_string(),
@@ -118,10 +118,10 @@ fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex,
         .build(translated)
         .inspect(|regex| {
             if cache_bytes.is_none() {
-                COMPILED.insert(translated.to_owned(), regex.clone());
+                REGEX_CACHE.insert(translated.to_owned(), regex.clone());
             }
         })
-        .map_err(refused)
+        .map_err(to_matcher_error)
 }
 
 #[cfg(test)]

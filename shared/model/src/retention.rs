@@ -14,7 +14,7 @@ pub struct RetentionClass {
     /// The name used in the configuration. Tenants without an assigned class use [`RetentionClass::DEFAULT`].
     pub name: String,
     /// Retention period in milliseconds; `None` keeps data forever.
-    pub keep_ms: Option<i64>,
+    pub period_ms: Option<i64>,
 }
 
 impl RetentionClass {
@@ -25,7 +25,7 @@ impl RetentionClass {
     /// forever.
     #[must_use]
     pub fn horizon_ms(&self, now_ms: i64) -> i64 {
-        self.keep_ms.map_or(i64::MIN, |keep_ms| now_ms.saturating_sub(keep_ms))
+        self.period_ms.map_or(i64::MIN, |period_ms| now_ms.saturating_sub(period_ms))
     }
 }
 
@@ -44,7 +44,7 @@ pub struct LogRetention {
 
 /// Selects a tenant's log records that have expired earlier than the rest of its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PastLogs {
+pub struct ExpiredLogs {
     /// The LogQL query that selects the records.
     pub selector: String,
     /// Matching records older than this millisecond timestamp have expired.
@@ -68,7 +68,7 @@ pub struct RetentionSettings {
 
 /// The validated retention policy for all tenants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retention {
+pub struct RetentionPolicy {
     /// The default class is at index 0.
     classes: Vec<RetentionClass>,
     unnamed: usize,
@@ -85,11 +85,11 @@ const MAX_LOG_RULES: usize = 256;
 /// Newer records are mostly still in memory, where every query would have to filter out the expired ones.
 const MIN_LOG_PERIOD: HumanDuration = HumanDuration::from_secs(3_600);
 
-impl Retention {
+impl RetentionPolicy {
     /// Creates a policy with only the default class. `None` keeps data forever.
     #[must_use]
-    pub fn keeping(keep_ms: Option<i64>) -> Self {
-        let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), keep_ms }];
+    pub fn with_period_ms(period_ms: Option<i64>) -> Self {
+        let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), period_ms }];
         Self { classes, unnamed: 0, named: 0, tenants: BTreeMap::new(), logs: Vec::new() }
     }
 
@@ -98,50 +98,57 @@ impl Retention {
     ///
     /// # Errors
     /// A message that describes the first invalid setting.
-    pub fn read(retention: HumanDuration, settings: &RetentionSettings) -> Result<Self, String> {
-        let mut read = Self::keeping(keep_ms(retention));
+    pub fn from_settings(retention: HumanDuration, settings: &RetentionSettings) -> Result<Self, String> {
+        let mut policy = Self::with_period_ms(to_period_ms(retention));
         if settings.classes.len() > MAX_CLASSES {
             let count = settings.classes.len();
-            return Err(format!("retention_classes has {count} classes, {MAX_CLASSES} are allowed"));
+            return Err(format!(
+                "retention_classes has {count} classes, which exceeds the limit of {MAX_CLASSES}"
+            ));
         }
-        for (name, keep) in &settings.classes {
+        for (name, period) in &settings.classes {
             let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(is_valid) {
                 return Err(format!(
-                    "retention class {name:?}: use 1 to {MAX_NAME_BYTES} letters, digits, - or _"
+                    "invalid retention class name {name:?}: use 1 to {MAX_NAME_BYTES} letters, digits, \
+                     - or _"
                 ));
             }
             if name == RetentionClass::DEFAULT {
-                return Err("retention class \"default\" is what the setting retention says".to_owned());
+                return Err(
+                    "retention class \"default\" is reserved; use the retention setting to change its period"
+                        .to_owned(),
+                );
             }
-            read.classes.push(RetentionClass { name: name.clone(), keep_ms: keep_ms(*keep) });
+            policy.classes.push(RetentionClass { name: name.clone(), period_ms: to_period_ms(*period) });
         }
-        let place = |name: &str, of: &str| match name {
+        let class_index = |name: &str, owner: &str| match name {
             "" => Ok(0),
-            name => read.classes.iter().position(|class| class.name == name).ok_or_else(|| {
-                let known: Vec<&str> = read.classes.iter().map(|class| class.name.as_str()).collect();
+            name => policy.classes.iter().position(|class| class.name == name).ok_or_else(|| {
+                let known: Vec<&str> = policy.classes.iter().map(|class| class.name.as_str()).collect();
                 format!(
-                    "{of} has retention class {name:?}, which retention_classes lacks: there are {}",
+                    "{owner} uses retention class {name:?}, which is not defined in retention_classes; \
+                     available classes: {}",
                     known.join(", ")
                 )
             }),
         };
-        let unnamed = place(&settings.unnamed, "limits.unnamed")?;
-        let named = place(&settings.named, "limits.named")?;
+        let unnamed = class_index(&settings.unnamed, "limits.unnamed")?;
+        let named = class_index(&settings.named, "limits.named")?;
         let mut tenants = BTreeMap::new();
         for (tenant, name) in &settings.tenants {
-            tenants.insert(tenant.clone(), place(name, &format!("tenant {tenant}"))?);
+            tenants.insert(tenant.clone(), class_index(name, &format!("tenant {tenant}"))?);
         }
-        check_logs(&settings.logs)?;
-        Ok(Self { unnamed, named, tenants, logs: settings.logs.clone(), ..read })
+        validate_log_rules(&settings.logs)?;
+        Ok(Self { unnamed, named, tenants, logs: settings.logs.clone(), ..policy })
     }
 
     /// Returns the retention class of a tenant.
     #[must_use]
-    pub fn of(&self, tenant: &Tenant) -> &RetentionClass {
-        let shared = if tenant.is_unnamed() { self.unnamed } else { self.named };
-        let place = self.tenants.get(tenant.as_str()).copied().unwrap_or(shared);
-        self.classes.get(place).unwrap_or(&self.classes[0])
+    pub fn class_for(&self, tenant: &Tenant) -> &RetentionClass {
+        let fallback = if tenant.is_unnamed() { self.unnamed } else { self.named };
+        let index = self.tenants.get(tenant.as_str()).copied().unwrap_or(fallback);
+        self.classes.get(index).unwrap_or(&self.classes[0])
     }
 
     /// Returns all classes, starting with the default class.
@@ -157,46 +164,49 @@ impl Retention {
     }
 
     /// Returns the log retention rules that apply to a tenant and are shorter than the period of its class.
-    pub fn log_rules_of<'r>(&'r self, tenant: &'r Tenant) -> impl Iterator<Item = &'r LogRetention> + 'r {
-        let keep_ms = self.of(tenant).keep_ms.unwrap_or(i64::MAX);
+    pub fn log_rules_for<'r>(&'r self, tenant: &'r Tenant) -> impl Iterator<Item = &'r LogRetention> + 'r {
+        let period_ms = self.class_for(tenant).period_ms.unwrap_or(i64::MAX);
         self.logs.iter().filter(move |rule| {
             rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str())
-                && rule.period.as_millis().cast_signed() < keep_ms
+                && rule.period.as_millis().cast_signed() < period_ms
         })
     }
 
     /// Returns the selectors of a tenant's log records that expire before the rest of its data. A record that
     /// matches several rules expires after the shortest period.
     #[must_use]
-    pub fn past_logs(&self, tenant: &Tenant, now_ms: i64) -> Vec<PastLogs> {
-        let past = |rule: &LogRetention| PastLogs {
+    pub fn expired_logs(&self, tenant: &Tenant, now_ms: i64) -> Vec<ExpiredLogs> {
+        let expired = |rule: &LogRetention| ExpiredLogs {
             selector: rule.selector.clone(),
             before_ms: now_ms.saturating_sub(rule.period.as_millis().cast_signed()),
         };
-        self.log_rules_of(tenant).map(past).collect()
+        self.log_rules_for(tenant).map(expired).collect()
     }
 }
 
 /// Validates log retention rules, except for their LogQL queries.
-fn check_logs(rules: &[LogRetention]) -> Result<(), String> {
+fn validate_log_rules(rules: &[LogRetention]) -> Result<(), String> {
     if rules.len() > MAX_LOG_RULES {
-        return Err(format!("retention_logs has {} rules, {MAX_LOG_RULES} are allowed", rules.len()));
+        return Err(format!(
+            "retention_logs has {} rules, which exceeds the limit of {MAX_LOG_RULES}",
+            rules.len()
+        ));
     }
     for LogRetention { tenant, selector, period } in rules {
         if let Some(Err(error)) = tenant.as_deref().map(Tenant::new) {
-            return Err(format!("retention_logs, {selector}: {error}"));
+            return Err(format!("retention_logs rule {selector}: {error}"));
         }
         if *period < MIN_LOG_PERIOD {
             return Err(format!(
-                "retention_logs, {selector}: a period of {period} is too short; give at least {MIN_LOG_PERIOD}"
+                "retention_logs rule {selector}: period {period} is too short; use at least {MIN_LOG_PERIOD}"
             ));
         }
     }
     Ok(())
 }
 
-fn keep_ms(keep: HumanDuration) -> Option<i64> {
-    (!keep.is_zero()).then(|| keep.as_millis().cast_signed())
+fn to_period_ms(period: HumanDuration) -> Option<i64> {
+    (!period.is_zero()).then(|| period.as_millis().cast_signed())
 }
 
 #[cfg(test)]
@@ -225,8 +235,8 @@ mod tests {
     }
 
     #[test]
-    fn every_tenant_has_a_class() {
-        let retention = Retention::read(DAYS_30, &settings()).unwrap();
+    fn resolves_class_for_each_tenant() {
+        let retention = RetentionPolicy::from_settings(DAYS_30, &settings()).unwrap();
         for (tenant, name) in [
             ("default", "long"),
             ("tricord", "long"),
@@ -235,30 +245,30 @@ mod tests {
             ("shop", "default"),
             ("test", "default"),
         ] {
-            assert_eq!(retention.of(&Tenant::new(tenant).unwrap()).name, name, "{tenant}");
+            assert_eq!(retention.class_for(&Tenant::new(tenant).unwrap()).name, name, "{tenant}");
         }
-        let horizon = |tenant: &str| retention.of(&Tenant::new(tenant).unwrap()).horizon_ms(0);
+        let horizon = |tenant: &str| retention.class_for(&Tenant::new(tenant).unwrap()).horizon_ms(0);
         assert_eq!((horizon("anybody"), horizon("audit")), (-3 * 86_400_000, i64::MIN));
         assert_eq!(retention.classes().len(), 4);
     }
 
     #[test]
-    fn rules_for_logs_only_shorten() {
-        let retention = Retention::read(DAYS_30, &settings()).unwrap();
+    fn log_rules_only_shorten_retention() {
+        let retention = RetentionPolicy::from_settings(DAYS_30, &settings()).unwrap();
         for (tenant, days) in [("default", &[7][..]), ("audit", &[7, 500]), ("shop", &[7]), ("anybody", &[])]
         {
-            let past = retention.past_logs(&Tenant::new(tenant).unwrap(), 5);
-            let found: Vec<i64> = past.iter().map(|rule| (5 - rule.before_ms) / 86_400_000).collect();
+            let expired = retention.expired_logs(&Tenant::new(tenant).unwrap(), 5);
+            let found: Vec<i64> = expired.iter().map(|rule| (5 - rule.before_ms) / 86_400_000).collect();
             assert_eq!(found, days, "{tenant}");
         }
     }
 
     #[test]
-    fn mistakes_are_named() {
-        let with = |change: &dyn Fn(&mut RetentionSettings)| {
+    fn reports_invalid_settings() {
+        let error_after = |change: &dyn Fn(&mut RetentionSettings)| {
             let mut settings = settings();
             change(&mut settings);
-            Retention::read(DAYS_30, &settings).unwrap_err()
+            RetentionPolicy::from_settings(DAYS_30, &settings).unwrap_err()
         };
         let class = |settings: &mut RetentionSettings, name: &str| {
             settings.classes.insert(name.to_owned(), DAYS_30);
@@ -267,16 +277,16 @@ mod tests {
             ("short", &|settings| {
                 settings.classes.remove("short");
             }),
-            ("what the setting retention says", &|settings| class(settings, "default")),
+            ("is reserved", &|settings| class(settings, "default")),
             ("letters", &|settings| class(settings, "a b")),
-            ("16 are allowed", &|settings| (0..20).for_each(|n| class(settings, &format!("c{n}")))),
+            ("exceeds the limit of 16", &|settings| (0..20).for_each(|n| class(settings, &format!("c{n}")))),
             ("tenant shop", &|settings| drop(settings.tenants.insert("shop".into(), "nothing".into()))),
             ("at least 1h", &|settings| settings.logs.push(log_rule(None, "{}", 0))),
             ("letters", &|settings| settings.logs.push(log_rule(Some("a b"), "{}", 1))),
-            ("256 are allowed", &|settings| settings.logs = vec![log_rule(None, "{}", 1); 257]),
+            ("exceeds the limit of 256", &|settings| settings.logs = vec![log_rule(None, "{}", 1); 257]),
         ] as [(&str, &dyn Fn(&mut RetentionSettings)); 8]
         {
-            let error = with(change);
+            let error = error_after(change);
             assert!(error.contains(text), "{error}");
         }
     }

@@ -18,7 +18,7 @@ pub fn is_stale(value: f64) -> bool {
 
 /// The value of a sample.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum SampleValue {
     /// A float, which may be the staleness marker.
     Float(f64),
     /// A native histogram.
@@ -33,20 +33,20 @@ pub struct Sample {
     /// Start timestamp of the counter in milliseconds, or 0 if unknown.
     pub start_ms: i64,
     /// The value.
-    pub value: Value,
+    pub value: SampleValue,
 }
 
 impl Sample {
     /// Creates a float sample without a start timestamp.
     #[must_use]
     pub fn float(t_ms: i64, value: f64) -> Self {
-        Self { t_ms, start_ms: 0, value: Value::Float(value) }
+        Self { t_ms, start_ms: 0, value: SampleValue::Float(value) }
     }
 }
 
 /// The samples of one series in columnar form, sorted by timestamp, with at most one sample per millisecond.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Points {
+pub struct SeriesPoints {
     /// Milliseconds since the Unix epoch.
     pub t_ms: Vec<i64>,
     /// Float values. Histogram samples have a placeholder of 0.
@@ -58,7 +58,7 @@ pub struct Points {
     pub start_ms: Vec<i64>,
 }
 
-impl Points {
+impl SeriesPoints {
     /// Returns the number of samples.
     #[must_use]
     #[inline]
@@ -75,29 +75,29 @@ impl Points {
 
     /// Appends a sample, which must be later than the last.
     pub fn push(&mut self, sample: Sample) {
-        let at = self.t_ms.len();
+        let index = self.t_ms.len();
         self.t_ms.push(sample.t_ms);
         match sample.value {
-            Value::Float(value) => self.floats.push(value),
-            Value::Histogram(histogram) => {
+            SampleValue::Float(value) => self.floats.push(value),
+            SampleValue::Histogram(histogram) => {
                 self.floats.push(0.0);
-                self.histograms.push((at as u32, histogram));
+                self.histograms.push((index as u32, histogram));
             }
         }
         if sample.start_ms != 0 || !self.start_ms.is_empty() {
-            self.start_ms.resize(at, 0);
+            self.start_ms.resize(index, 0);
             self.start_ms.push(sample.start_ms);
         }
     }
 
     /// Returns the sample at `index`.
     #[must_use]
-    pub fn get(&self, at: usize) -> Option<Sample> {
-        let t_ms = *self.t_ms.get(at)?;
-        let start_ms = self.start_ms.get(at).copied().unwrap_or(0);
-        let value = match self.histogram_at(at) {
-            Some(histogram) => Value::Histogram(Arc::clone(histogram)),
-            None => Value::Float(self.floats[at]),
+    pub fn get(&self, index: usize) -> Option<Sample> {
+        let t_ms = *self.t_ms.get(index)?;
+        let start_ms = self.start_ms.get(index).copied().unwrap_or(0);
+        let value = match self.histogram_at(index) {
+            Some(histogram) => SampleValue::Histogram(Arc::clone(histogram)),
+            None => SampleValue::Float(self.floats[index]),
         };
         Some(Sample { t_ms, start_ms, value })
     }
@@ -105,21 +105,22 @@ impl Points {
     /// Returns the histogram at `index`, or `None` if that sample is a float.
     #[must_use]
     #[inline]
-    pub fn histogram_at(&self, at: usize) -> Option<&Arc<FloatHistogram>> {
+    pub fn histogram_at(&self, index: usize) -> Option<&Arc<FloatHistogram>> {
         if self.histograms.is_empty() {
             return None;
         }
-        let found = self.histograms.binary_search_by_key(&at, |(place, _)| *place as usize).ok()?;
-        Some(&self.histograms[found].1)
+        let position =
+            self.histograms.binary_search_by_key(&index, |(sample_index, _)| *sample_index as usize).ok()?;
+        Some(&self.histograms[position].1)
     }
 
     /// Iterates over the samples in timestamp order.
     pub fn iter(&self) -> impl Iterator<Item = Sample> + '_ {
-        (0..self.len()).filter_map(|at| self.get(at))
+        (0..self.len()).filter_map(|index| self.get(index))
     }
 }
 
-impl FromIterator<Sample> for Points {
+impl FromIterator<Sample> for SeriesPoints {
     fn from_iter<T: IntoIterator<Item = Sample>>(samples: T) -> Self {
         let mut points = Self::default();
         samples.into_iter().for_each(|sample| points.push(sample));
@@ -219,23 +220,23 @@ mod tests {
     }
 
     #[test]
-    fn start_timestamps_cost_nothing_until_one_is_known() {
-        let mut points: Points = [Sample::float(1, 1.0)].into_iter().collect();
+    fn start_timestamps_are_allocated_lazily() {
+        let mut points: SeriesPoints = [Sample::float(1, 1.0)].into_iter().collect();
         assert!(points.start_ms.is_empty());
-        points.push(Sample { t_ms: 2, start_ms: 1, value: Value::Float(2.0) });
+        points.push(Sample { t_ms: 2, start_ms: 1, value: SampleValue::Float(2.0) });
         assert_eq!(points.start_ms, [0, 1]);
         assert_eq!(points.get(1).map(|s| s.start_ms), Some(1));
     }
 
     #[test]
-    fn histograms_keep_their_place_between_floats() {
+    fn preserves_order_of_floats_and_histograms() {
         let histogram = Arc::new(FloatHistogram { count: 3.0, ..FloatHistogram::default() });
         let samples = [
             Sample::float(1, 1.0),
-            Sample { t_ms: 2, start_ms: 0, value: Value::Histogram(histogram) },
+            Sample { t_ms: 2, start_ms: 0, value: SampleValue::Histogram(histogram) },
             Sample::float(3, 3.0),
         ];
-        let points: Points = samples.iter().cloned().collect();
+        let points: SeriesPoints = samples.iter().cloned().collect();
         assert_eq!(points.iter().collect::<Vec<_>>(), samples);
     }
 }

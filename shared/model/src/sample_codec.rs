@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::codec::{CodecError, Reader, Writer};
-use crate::{Exemplar, FloatHistogram, Labels, Sample, Value};
+use crate::{Exemplar, FloatHistogram, Labels, Sample, SampleValue};
 
 /// Appends samples with delta-encoded timestamps and a tag byte before each value.
 pub fn encode_samples(samples: &[Sample], out: &mut Writer<'_>) {
@@ -12,14 +12,15 @@ pub fn encode_samples(samples: &[Sample], out: &mut Writer<'_>) {
     for sample in samples {
         out.i64(sample.t_ms.wrapping_sub(previous));
         previous = sample.t_ms;
-        let tag = u8::from(matches!(sample.value, Value::Histogram(_))) | u8::from(sample.start_ms != 0) << 1;
+        let tag =
+            u8::from(matches!(sample.value, SampleValue::Histogram(_))) | u8::from(sample.start_ms != 0) << 1;
         out.u8(tag);
         if sample.start_ms != 0 {
             out.i64(sample.t_ms.wrapping_sub(sample.start_ms));
         }
         match &sample.value {
-            Value::Float(value) => out.f64(*value),
-            Value::Histogram(histogram) => histogram.encode(out),
+            SampleValue::Float(value) => out.f64(*value),
+            SampleValue::Histogram(histogram) => histogram.encode(out),
         }
     }
 }
@@ -49,8 +50,8 @@ pub fn decode_samples_into(input: &mut Reader<'_>, samples: &mut Vec<Sample>) ->
         let tag = input.u8()?;
         let start_ms = if tag & 2 != 0 { t_ms.wrapping_sub(input.i64()?) } else { 0 };
         let value = match tag & 1 {
-            0 => Value::Float(input.f64()?),
-            _ => Value::Histogram(Arc::new(FloatHistogram::decode(input)?)),
+            0 => SampleValue::Float(input.f64()?),
+            _ => SampleValue::Histogram(Arc::new(FloatHistogram::decode(input)?)),
         };
         samples.push(Sample { t_ms, start_ms, value });
     }

@@ -5,18 +5,18 @@
 //! left to the general protobuf reader.
 
 /// Protobuf tags of `TimeSeries.labels`, `Label.name` and `Label.value`.
-const LABEL: u8 = 0x0a;
-const NAME: u8 = 0x0a;
-const VALUE: u8 = 0x12;
+const LABEL_TAG: u8 = 0x0a;
+const NAME_TAG: u8 = 0x0a;
+const VALUE_TAG: u8 = 0x12;
 /// Each label has three tags and three lengths in addition to its name and value.
-const LABEL_BYTES: usize = 6;
+const LABEL_OVERHEAD_BYTES: usize = 6;
 
 /// Returns the encoded labels at the start of a `TimeSeries` message, up to the first field that is not a
 /// label or is longer than 127 bytes.
 #[must_use]
 pub fn leading_labels(series: &[u8]) -> &[u8] {
     let mut end = 0;
-    while let Some([LABEL, len @ 0..0x80]) = series.get(end..end + 2) {
+    while let Some([LABEL_TAG, len @ 0..0x80]) = series.get(end..end + 2) {
         end += 2 + usize::from(*len);
     }
     series.get(..end).unwrap_or_default()
@@ -24,26 +24,32 @@ pub fn leading_labels(series: &[u8]) -> &[u8] {
 
 /// Appends the label pairs to `pairs` in the client's order, stopping at the first label with a different
 /// layout. Returns the number of bytes consumed.
-pub fn read_sent_labels<'a>(labels: &'a [u8], pairs: &mut Vec<(&'a str, &'a str)>) -> usize {
+pub fn parse_wire_labels<'a>(labels: &'a [u8], pairs: &mut Vec<(&'a str, &'a str)>) -> usize {
     let Ok(text) = std::str::from_utf8(labels) else { return 0 };
-    let mut read = 0;
-    while let Some(pair) = pair_at(text, read) {
+    let mut consumed = 0;
+    while let Some(pair) = pair_at(text, consumed) {
         pairs.push(pair);
-        read += LABEL_BYTES + pair.0.len() + pair.1.len();
+        consumed += LABEL_OVERHEAD_BYTES + pair.0.len() + pair.1.len();
     }
-    read
+    consumed
 }
 
-fn pair_at(text: &str, at: usize) -> Option<(&str, &str)> {
+fn pair_at(text: &str, offset: usize) -> Option<(&str, &str)> {
     let bytes = text.as_bytes();
-    let [LABEL, label_len, NAME, name_len] = *bytes.get(at..)?.first_chunk::<4>()? else { return None };
-    let name_end = at + 4 + usize::from(name_len);
-    let [VALUE, value_len] = *bytes.get(name_end..)?.first_chunk::<2>()? else { return None };
+    let [LABEL_TAG, label_len, NAME_TAG, name_len] = *bytes.get(offset..)?.first_chunk::<4>()? else {
+        return None;
+    };
+    let name_end = offset + 4 + usize::from(name_len);
+    let [VALUE_TAG, value_len] = *bytes.get(name_end..)?.first_chunk::<2>()? else { return None };
     let value_end = name_end + 2 + usize::from(value_len);
-    let is_whole = usize::from(label_len) == value_end - at - 2;
+    let is_complete = usize::from(label_len) == value_end - offset - 2;
     // A length byte of 128 or more would start a multibyte varint. In valid UTF-8 it starts a multibyte
     // character, so the slice would begin inside that character and `get` returns `None`.
-    if is_whole { Some((text.get(at + 4..name_end)?, text.get(name_end + 2..value_end)?)) } else { None }
+    if is_complete {
+        Some((text.get(offset + 4..name_end)?, text.get(name_end + 2..value_end)?))
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -55,9 +61,14 @@ mod tests {
     fn write(pairs: &[(String, String)]) -> Vec<u8> {
         let mut out = Vec::new();
         for (name, value) in pairs {
-            out.extend_from_slice(&[LABEL, (name.len() + value.len() + 4) as u8, NAME, name.len() as u8]);
+            out.extend_from_slice(&[
+                LABEL_TAG,
+                (name.len() + value.len() + 4) as u8,
+                NAME_TAG,
+                name.len() as u8,
+            ]);
             out.extend_from_slice(name.as_bytes());
-            out.extend_from_slice(&[VALUE, value.len() as u8]);
+            out.extend_from_slice(&[VALUE_TAG, value.len() as u8]);
             out.extend_from_slice(value.as_bytes());
         }
         out
@@ -65,7 +76,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn short_labels_are_read_at_once(
+        fn parses_short_labels(
             pairs in prop::collection::vec(("[a-zü]{0,20}", ".{0,20}"), 0..8),
             rest in prop::collection::vec(any::<u8>(), 0..9),
         ) {
@@ -73,19 +84,19 @@ mod tests {
             let labels = write(&pairs);
             let series = [&labels[..], &[0x12], &rest].concat();
             prop_assert_eq!(leading_labels(&series), &labels[..]);
-            let mut read = Vec::new();
-            prop_assert_eq!(read_sent_labels(&labels, &mut read), labels.len());
-            prop_assert_eq!(read, pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect::<Vec<_>>());
+            let mut parsed = Vec::new();
+            prop_assert_eq!(parse_wire_labels(&labels, &mut parsed), labels.len());
+            prop_assert_eq!(parsed, pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect::<Vec<_>>());
         }
 
         #[test]
-        fn anything_else_is_left(bytes in prop::collection::vec(prop_oneof![Just(LABEL), Just(VALUE), 0u8..9, any::<u8>()], 0..60)) {
+        fn stops_at_other_encodings(bytes in prop::collection::vec(prop_oneof![Just(LABEL_TAG), Just(VALUE_TAG), 0u8..9, any::<u8>()], 0..60)) {
             let labels = leading_labels(&bytes);
             prop_assert!(bytes.starts_with(labels));
             let mut pairs = Vec::new();
-            let read = read_sent_labels(labels, &mut pairs);
+            let consumed = parse_wire_labels(labels, &mut pairs);
             let owned: Vec<_> = pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-            prop_assert_eq!(write(&owned), &labels[..read]);
+            prop_assert_eq!(write(&owned), &labels[..consumed]);
         }
     }
 }

@@ -66,8 +66,8 @@ impl SpanRecord {
 
     /// Returns the number of bytes that [`SpanRecord::encode_span`] appends.
     pub(crate) fn encoded_span_len(&self) -> usize {
-        let numbers = Writer::u64_len(self.start_ns) + Writer::u64_len(self.end_ns);
-        24 + numbers + Writer::bytes_len(self.span.len())
+        let timestamp_bytes = Writer::u64_len(self.start_ns) + Writer::u64_len(self.end_ns);
+        24 + timestamp_bytes + Writer::bytes_len(self.span.len())
     }
 
     /// Decodes the output of [`SpanRecord::encode_span`], leaving the resource and scope empty.
@@ -82,7 +82,7 @@ impl SpanRecord {
     /// input or shares it.
     pub(crate) fn decode_span_with(
         input: &mut Reader<'_>,
-        keep: &dyn Fn(&[u8]) -> Bytes,
+        make_bytes: &dyn Fn(&[u8]) -> Bytes,
     ) -> Result<Self, CodecError> {
         let mut trace_id = TraceId::default();
         trace_id.0.copy_from_slice(input.raw(16)?);
@@ -93,7 +93,7 @@ impl SpanRecord {
             span_id,
             start_ns: input.u64()?,
             end_ns: input.u64()?,
-            span: keep(input.bytes()?),
+            span: make_bytes(input.bytes()?),
             resource: Bytes::new(),
             resource_schema_url: String::new(),
             scope: Bytes::new(),

@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 
 use crate::codec::{CodecError, Reader, Writer};
-use crate::span_codec::{HEAD, NOTE, SpansEncoder};
+use crate::span_codec::{NOTE_MARKER, SPANS_HEADER, SpansEncoder};
 use crate::{SpanRecord, TraceId};
 
 /// Some older releases wrote the note as the first context, with an empty resource and this scope schema URL.
-const OLDER_URL: &str = "tricord:note";
+const LEGACY_NOTE_URL: &str = "tricord:note";
 
 /// Encodes spans like [`encode_spans`](crate::encode_spans) and attaches a note. Both `spans` and `note` may
 /// be empty.
@@ -28,22 +28,29 @@ pub fn encode_spans_with_note(spans: &[SpanRecord], note: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
 pub fn add_note(encoded: &[u8], note: Vec<u8>) -> Result<[Cow<'_, [u8]>; 6], CodecError> {
-    let (count, contexts, spans) = split(encoded)?;
-    let (mut head, mut before) = (HEAD.to_vec(), Vec::new());
-    Writer::new(&mut head).u64(count + 1);
-    let out = &mut Writer::new(&mut before);
-    out.bytes(NOTE);
+    let (count, contexts, spans) = split_contexts(encoded)?;
+    let (mut header, mut note_prefix) = (SPANS_HEADER.to_vec(), Vec::new());
+    Writer::new(&mut header).u64(count + 1);
+    let out = &mut Writer::new(&mut note_prefix);
+    out.bytes(NOTE_MARKER);
     out.str("");
     out.u64(note.len() as u64);
-    let no_address = &[0][..];
-    Ok([head.into(), contexts.into(), before.into(), note.into(), no_address.into(), spans.into()])
+    let empty_schema_url = &[0][..];
+    Ok([
+        header.into(),
+        contexts.into(),
+        note_prefix.into(),
+        note.into(),
+        empty_schema_url.into(),
+        spans.into(),
+    ])
 }
 
 /// Splits encoded spans into the number of contexts, the encoded contexts and the remaining bytes.
-fn split(encoded: &[u8]) -> Result<(u64, &[u8], &[u8]), CodecError> {
+fn split_contexts(encoded: &[u8]) -> Result<(u64, &[u8], &[u8]), CodecError> {
     let mut input = Reader::new(encoded);
-    if input.raw(HEAD.len())? != HEAD {
-        return Err(CodecError::Invalid("unknown version of spans"));
+    if input.raw(SPANS_HEADER.len())? != SPANS_HEADER {
+        return Err(CodecError::Invalid("unsupported span encoding version"));
     }
     let count = input.count(4)? as u64;
     let contexts = input.rest();
@@ -57,22 +64,22 @@ fn split(encoded: &[u8]) -> Result<(u64, &[u8], &[u8]), CodecError> {
 /// Returns the note attached to encoded spans, if any.
 #[must_use]
 pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
-    let (count, contexts, _) = split(encoded).ok()?;
+    let (count, contexts, _) = split_contexts(encoded).ok()?;
     let mut input = Reader::new(contexts);
     let mut next = || Some((input.bytes().ok()?, input.str().ok()?, input.bytes().ok()?, input.str().ok()?));
     let first = next()?;
     let last = (1..count).try_fold(first, |_, _| next())?;
-    if last.0 == NOTE {
+    if last.0 == NOTE_MARKER {
         return Some(last.2);
     }
     // A client can send a scope that looks like a legacy note, but in that case a span refers to it.
     let (resource, resource_url, note, url) = first;
-    let looks_so = resource.is_empty() && resource_url.is_empty() && url == OLDER_URL;
-    let is_referred_to = || {
+    let is_legacy_note = resource.is_empty() && resource_url.is_empty() && url == LEGACY_NOTE_URL;
+    let is_referenced = || {
         let mut spans = SpansView::read(encoded).into_iter().flatten();
-        spans.any(|span| span.is_ok_and(|span| span.place == 0))
+        spans.any(|span| span.is_ok_and(|span| span.resource_index == 0))
     };
-    (looks_so && !is_referred_to()).then_some(note)
+    (is_legacy_note && !is_referenced()).then_some(note)
 }
 
 /// A zero-copy iterator over encoded spans.
@@ -80,14 +87,14 @@ pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
 pub struct SpansView<'a> {
     resources: Vec<&'a [u8]>,
     input: Reader<'a>,
-    left: usize,
+    remaining: usize,
 }
 
 /// A zero-copy view of an encoded span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanView<'a> {
     /// Index of the span's resource in [`SpansView::resources`].
-    pub place: usize,
+    pub resource_index: usize,
     /// The trace ID.
     pub trace_id: TraceId,
     /// The span ID.
@@ -107,8 +114,8 @@ impl<'a> SpansView<'a> {
     /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
     pub fn read(encoded: &'a [u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(encoded);
-        if input.raw(HEAD.len())? != HEAD {
-            return Err(CodecError::Invalid("unknown version of spans"));
+        if input.raw(SPANS_HEADER.len())? != SPANS_HEADER {
+            return Err(CodecError::Invalid("unsupported span encoding version"));
         }
         let mut resources = Vec::new();
         for _ in 0..input.count(4)? {
@@ -117,8 +124,8 @@ impl<'a> SpansView<'a> {
             input.bytes()?;
             input.str()?;
         }
-        let left = input.count(28)?;
-        Ok(Self { resources, input, left })
+        let remaining = input.count(28)?;
+        Ok(Self { resources, input, remaining })
     }
 
     /// Returns the resources that spans refer to, each an encoded `opentelemetry.proto.resource.v1.Resource`.
@@ -127,17 +134,17 @@ impl<'a> SpansView<'a> {
         &self.resources
     }
 
-    fn span(&mut self) -> Result<SpanView<'a>, CodecError> {
+    fn read_span(&mut self) -> Result<SpanView<'a>, CodecError> {
         let input = &mut self.input;
-        let place = usize::try_from(input.u64()?).unwrap_or(usize::MAX);
-        if place >= self.resources.len() {
-            return Err(CodecError::Invalid("span of an unknown resource"));
+        let resource_index = usize::try_from(input.u64()?).unwrap_or(usize::MAX);
+        if resource_index >= self.resources.len() {
+            return Err(CodecError::Invalid("span refers to an unknown resource"));
         }
         let (mut trace_id, mut span_id) = (TraceId::default(), [0; 8]);
         trace_id.0.copy_from_slice(input.raw(16)?);
         span_id.copy_from_slice(input.raw(8)?);
         let (start_ns, end_ns) = (input.u64()?, input.u64()?);
-        Ok(SpanView { place, trace_id, span_id, start_ns, end_ns, span: input.bytes()? })
+        Ok(SpanView { resource_index, trace_id, span_id, start_ns, end_ns, span: input.bytes()? })
     }
 }
 
@@ -145,15 +152,15 @@ impl<'a> Iterator for SpansView<'a> {
     type Item = Result<SpanView<'a>, CodecError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let Some(left) = self.left.checked_sub(1) else {
-            let is_whole = self.input.is_empty();
+        let Some(remaining) = self.remaining.checked_sub(1) else {
+            let is_consumed = self.input.is_empty();
             self.input = Reader::new(&[]);
-            return (!is_whole).then_some(Err(CodecError::Invalid("bytes after the end of spans")));
+            return (!is_consumed).then_some(Err(CodecError::Invalid("trailing bytes after spans")));
         };
-        self.left = left;
-        let span = self.span();
+        self.remaining = remaining;
+        let span = self.read_span();
         if span.is_err() {
-            (self.left, self.input) = (0, Reader::new(&[]));
+            (self.remaining, self.input) = (0, Reader::new(&[]));
         }
         Some(span)
     }
@@ -182,24 +189,24 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_read_where_they_lie() {
+    fn view_reads_spans_in_place() {
         let (spans, encoded) = (spans(), encode_spans(&spans()));
         let view = SpansView::read(&encoded).unwrap();
         let resources = view.resources().to_vec();
-        let read: Vec<_> = view.map(Result::unwrap).collect();
-        assert_eq!(read.len(), spans.len());
-        for (read, span) in read.iter().zip(&spans) {
-            assert_eq!(resources[read.place], &span.resource[..]);
+        let decoded: Vec<_> = view.map(Result::unwrap).collect();
+        assert_eq!(decoded.len(), spans.len());
+        for (decoded, span) in decoded.iter().zip(&spans) {
+            assert_eq!(resources[decoded.resource_index], &span.resource[..]);
             assert_eq!(
-                (read.trace_id, read.span_id, read.span),
+                (decoded.trace_id, decoded.span_id, decoded.span),
                 (span.trace_id, span.span_id, &span.span[..])
             );
-            assert_eq!((read.start_ns, read.end_ns), (span.start_ns, span.end_ns));
+            assert_eq!((decoded.start_ns, decoded.end_ns), (span.start_ns, span.end_ns));
         }
     }
 
     #[test]
-    fn a_note_is_read_by_those_who_know_of_notes_alone() {
+    fn note_round_trips_and_is_ignored_by_span_decoder() {
         let (spans, note) = (spans(), b"counted".as_slice());
         for spans in [&spans[..], &[]] {
             let encoded = encode_spans_with_note(spans, note);
@@ -212,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn notes_of_older_builds_are_told_from_what_clients_send() {
-        let scope = |of: usize| {
+    fn distinguishes_legacy_notes_from_client_scopes() {
+        let scope = |count: usize| {
             let mut spans = spans();
-            for span in &mut spans[..of] {
+            for span in &mut spans[..count] {
                 (span.resource, span.scope) = (Bytes::new(), Bytes::from_static(b"counted"));
-                span.scope_schema_url = OLDER_URL.to_owned();
+                span.scope_schema_url = LEGACY_NOTE_URL.to_owned();
             }
             spans
         };
@@ -225,21 +232,21 @@ mod tests {
         assert_eq!(span_note(&encode_spans(&scope(1))), None);
         // Only the first span uses the first context. Removing that span turns the context into a legacy
         // note.
-        let mut older = encode_spans(&scope(1));
-        let (_, _, spans) = split(&older).unwrap();
-        let (start, first) = (older.len() - spans.len(), 1 + 24 + 2 + 1 + 3);
-        older[start] -= 1;
-        older.drain(start + 1..start + 1 + first);
-        assert_eq!(decode_spans(&older).unwrap(), scope(1)[1..]);
-        assert_eq!(span_note(&older), Some(&b"counted"[..]));
+        let mut legacy = encode_spans(&scope(1));
+        let (_, _, spans) = split_contexts(&legacy).unwrap();
+        let (start, first) = (legacy.len() - spans.len(), 1 + 24 + 2 + 1 + 3);
+        legacy[start] -= 1;
+        legacy.drain(start + 1..start + 1 + first);
+        assert_eq!(decode_spans(&legacy).unwrap(), scope(1)[1..]);
+        assert_eq!(span_note(&legacy), Some(&b"counted"[..]));
     }
 
     #[test]
-    fn bytes_behind_spans_are_told() {
+    fn reports_trailing_bytes() {
         let mut encoded = encode_spans(&spans());
         assert!(SpansView::read(&encoded).unwrap().all(|span| span.is_ok()));
         encoded.push(0);
-        let read: Vec<_> = SpansView::read(&encoded).unwrap().collect();
-        assert_eq!((read.len(), read.iter().filter(|span| span.is_err()).count()), (5, 1));
+        let decoded: Vec<_> = SpansView::read(&encoded).unwrap().collect();
+        assert_eq!((decoded.len(), decoded.iter().filter(|span| span.is_err()).count()), (5, 1));
     }
 }

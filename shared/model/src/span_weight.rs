@@ -1,19 +1,19 @@
 //! Span weights (adjusted counts) derived from the head sampling information in a span's W3C trace state.
 
-use crate::{Threshold, TraceId};
+use crate::{SamplingThreshold, TraceId};
 
 /// Number of hex digits in a 56-bit threshold or randomness value.
-const DIGITS: usize = 14;
+const HEX_DIGITS: usize = 14;
 
 /// A threshold that implies a larger weight is ignored. No real sampler drops that many spans, and one such
 /// span would make a counter so large that later increments are lost to rounding.
-const MOST: u64 = 1 << 24;
+const MAX_SPAN_WEIGHT: u64 = 1 << 24;
 
 /// The sampling parameters in the `ot` entry of a span's trace state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadSampling {
     /// The threshold at which the trace was sampled (`th`).
-    pub threshold: Threshold,
+    pub threshold: SamplingThreshold,
     /// Explicit randomness (`rv`), which overrides the randomness in the trace ID.
     randomness: Option<u64>,
 }
@@ -21,24 +21,26 @@ pub struct HeadSampling {
 impl HeadSampling {
     /// Parses a trace state. Missing or invalid fields are ignored.
     #[must_use]
-    pub fn read(trace_state: &str) -> Self {
+    pub fn from_trace_state(trace_state: &str) -> Self {
         let mut members = trace_state.split(',');
         let fields = members.find_map(|member| member.trim().strip_prefix("ot=")).unwrap_or("");
         let field = |name: &str| fields.split(';').find_map(|field| field.strip_prefix(name));
-        let threshold = field("th:").filter(|digits| digits.len() <= DIGITS).and_then(|digits| {
+        let threshold = field("th:").filter(|digits| digits.len() <= HEX_DIGITS).and_then(|digits| {
             // Trailing zeros are omitted in the trace state.
-            Threshold::of_number(hex(digits)? << (4 * (DIGITS - digits.len())))
+            SamplingThreshold::from_value(parse_hex(digits)? << (4 * (HEX_DIGITS - digits.len())))
         });
         Self {
-            threshold: threshold.filter(|of| of.share() * MOST as f64 >= 1.0).unwrap_or_default(),
-            randomness: field("rv:").filter(|digits| digits.len() == DIGITS).and_then(hex),
+            threshold: threshold
+                .filter(|threshold| threshold.probability() * MAX_SPAN_WEIGHT as f64 >= 1.0)
+                .unwrap_or_default(),
+            randomness: field("rv:").filter(|digits| digits.len() == HEX_DIGITS).and_then(parse_hex),
         }
     }
 
     /// Returns whether the sampler kept every trace, so that each span has a weight of 1.
     #[must_use]
-    pub fn is_of_all(self) -> bool {
-        self.threshold == Threshold::ALL
+    pub fn keeps_all(self) -> bool {
+        self.threshold == SamplingThreshold::ALL
     }
 
     /// Returns the explicit randomness if there is one, or else the randomness in the trace ID.
@@ -51,11 +53,11 @@ impl HeadSampling {
     /// threshold have the same weight.
     #[must_use]
     pub fn weight(self, trace: &TraceId) -> u64 {
-        if self.is_of_all() { 1 } else { self.threshold.weight(self.randomness(trace)) }
+        if self.keeps_all() { 1 } else { self.threshold.weight(self.randomness(trace)) }
     }
 }
 
-fn hex(digits: &str) -> Option<u64> {
+fn parse_hex(digits: &str) -> Option<u64> {
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     u64::from_str_radix(digits, 16).ok().filter(|_| is_hex)
 }
@@ -63,14 +65,14 @@ fn hex(digits: &str) -> Option<u64> {
 /// Returns the number of spans that a span with this trace ID and trace state represents.
 #[must_use]
 pub fn span_weight(trace: &TraceId, trace_state: &str) -> u64 {
-    HeadSampling::read(trace_state).weight(trace)
+    HeadSampling::from_trace_state(trace_state).weight(trace)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ALL: u64 = 1 << 56;
+    const RANDOMNESS_RANGE: u64 = 1 << 56;
 
     fn trace(number: u64) -> TraceId {
         let mut id = [0xff; 16];
@@ -81,15 +83,15 @@ mod tests {
     }
 
     #[test]
-    fn a_span_counts_for_those_that_were_left_out() {
-        let last = trace(ALL - 1);
+    fn weight_follows_trace_state_threshold() {
+        let last = trace(RANDOMNESS_RANGE - 1);
         for (state, weight) in [
             ("ot=th:8", 2),
             ("ot=th:c", 4),
             ("ot=rv:ffffffffffffff;th:e", 8),
             ("rojo=00f067aa0ba902b7, ot=th:c ,congo=t61", 4),
             ("ot=th:0", 1),
-            ("ot=th:ffffff", MOST),
+            ("ot=th:ffffff", MAX_SPAN_WEIGHT),
             ("ot=th:ffffffffffffff", 1),
             ("", 1),
             ("ot=", 1),
@@ -105,16 +107,16 @@ mod tests {
     }
 
     #[test]
-    fn fractions_are_right_on_the_whole() {
+    fn fractional_weights_average_out() {
         // A sampling rate of 30% at 16-bit precision, so each kept trace represents 3⅓ traces on average.
         let (threshold, traces) = (0xb333, 1 << 16);
         let state = format!("ot=th:{threshold:x}");
-        let kept = (threshold..traces).map(|number| span_weight(&trace(number << 40), &state));
-        let total: u64 = kept.sum();
+        let weights = (threshold..traces).map(|number| span_weight(&trace(number << 40), &state));
+        let total: u64 = weights.sum();
         assert!(total.abs_diff(traces) <= 1, "{total}");
         // Explicit randomness overrides the trace ID.
-        let of_number = |number: u64| format!("{state};rv:{:014x}", number << 40);
-        assert_eq!(span_weight(&trace(0), &of_number(threshold)), 4);
-        assert_eq!(span_weight(&trace(threshold << 40), &of_number(traces - 1)), 3);
+        let state_with_randomness = |number: u64| format!("{state};rv:{:014x}", number << 40);
+        assert_eq!(span_weight(&trace(0), &state_with_randomness(threshold)), 4);
+        assert_eq!(span_weight(&trace(threshold << 40), &state_with_randomness(traces - 1)), 3);
     }
 }

@@ -24,5 +24,5 @@ pub use moments::Moments;
 pub use spec::{AggregateParam, PartialSpec};
 pub use state::{GroupState, MergedGroups, StateError};
 
-pub(crate) use select::keep_ranked;
-pub(crate) use state::{StepStates, group_labels, group_labels_of_value};
+pub(crate) use select::select_series;
+pub(crate) use state::{StepStates, count_values_labels, group_labels};

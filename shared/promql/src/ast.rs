@@ -86,7 +86,7 @@ pub struct NumberLiteral {
 
 impl PartialEq for NumberLiteral {
     fn eq(&self, other: &Self) -> bool {
-        self.duration == other.duration && same_float(self.value) == same_float(other.value)
+        self.duration == other.duration && canonical_bits(self.value) == canonical_bits(other.value)
     }
 }
 
@@ -211,7 +211,7 @@ pub struct Binary {
     /// Whether the comparison has the `bool` modifier.
     pub return_bool: bool,
     /// The vector matching modifiers, or `None` if either operand is a scalar.
-    pub matching: Option<Matching>,
+    pub matching: Option<VectorMatching>,
 }
 
 /// The cardinality of a vector match.
@@ -227,9 +227,13 @@ pub enum Cardinality {
     ManyToMany,
 }
 
+/// The former name of [`VectorMatching`].
+#[deprecated(note = "renamed to `VectorMatching`")]
+pub type Matching = VectorMatching;
+
 /// The vector matching modifiers of a binary operator.
 #[derive(Clone, Debug)]
-pub struct Matching {
+pub struct VectorMatching {
     /// The cardinality, as set by `group_left` or `group_right`.
     pub card: Cardinality,
     /// `true` for `on`, `false` for `ignoring`.
@@ -244,9 +248,9 @@ pub struct Matching {
     pub fill_right: Option<f64>,
 }
 
-impl PartialEq for Matching {
+impl PartialEq for VectorMatching {
     fn eq(&self, other: &Self) -> bool {
-        let fills = |m: &Self| (m.fill_left.map(same_float), m.fill_right.map(same_float));
+        let fills = |m: &Self| (m.fill_left.map(canonical_bits), m.fill_right.map(canonical_bits));
         (self.card, self.on, &self.labels, &self.include)
             == (other.card, other.on, &other.labels, &other.include)
             && fills(self) == fills(other)
@@ -254,7 +258,7 @@ impl PartialEq for Matching {
 }
 
 /// Returns the bits of a float for equality checks. All NaNs map to the same value.
-fn same_float(value: f64) -> u64 {
+fn canonical_bits(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() }
 }
 

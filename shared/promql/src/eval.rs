@@ -31,24 +31,25 @@ mod tally;
 use crate::aggregate::GroupState;
 use crate::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use crate::storage::Storage;
-use crate::value::{Annotations, Column, Grid, QueryValue};
+use crate::value::{Annotations, EvalGrid, QueryValue, SeriesColumn};
 
 pub use duration::{resolve_duration_ms, subquery_grid};
 pub use histogram_usage::reads_stats_only;
 pub use info::first_selector;
-pub use invariant::{depends_on_time, is_fixed};
+pub use invariant::{depends_on_time, is_step_invariant};
 pub use naming::{drop_metric_schema, is_metric_schema_label};
 pub use options::EvalOptions;
-pub use relabel::expand;
+pub use relabel::expand_template;
 pub use result::{
-    DUPLICATE_LABELSET, finish_columns, finish_names, has_order, merge_same_labels, require_unique_labels,
+    DUPLICATE_LABELSET, finish_columns, has_explicit_order, merge_same_labels, remove_delayed_names,
+    require_unique_labels,
 };
 pub use selector::instant_range;
 pub use stats::EvalStats;
 pub use tally::StepSamples;
 
 pub use crate::aggregate::{AggregateParam, PartialSpec};
-pub use crate::annotations::Notes;
+pub use crate::annotations::AnnotationCollector;
 pub use crate::error::{ErrorKind, EvalError};
 use evaluator::Evaluator;
 
@@ -56,10 +57,10 @@ use evaluator::Evaluator;
 /// expression.
 pub trait Sources {
     /// Returns the series of a vector part, on the grid of its leaf.
-    fn columns(&self, id: usize) -> Option<&[Column]>;
+    fn columns(&self, id: usize) -> Option<&[SeriesColumn]>;
 
     /// Returns the part's sample counts per step of that grid, if they were recorded.
-    fn steps(&self, _id: usize) -> Option<&StepSamples> {
+    fn step_samples(&self, _id: usize) -> Option<&StepSamples> {
         None
     }
 
@@ -69,7 +70,7 @@ pub trait Sources {
     }
 
     /// Returns the annotations of a part. Their positions are node numbers within the part.
-    fn notes(&self, _id: usize) -> Option<&Notes> {
+    fn annotations(&self, _id: usize) -> Option<&AnnotationCollector> {
         None
     }
 }
@@ -79,14 +80,14 @@ pub trait Sources {
 pub struct NoSources;
 
 impl Sources for NoSources {
-    fn columns(&self, _id: usize) -> Option<&[Column]> {
+    fn columns(&self, _id: usize) -> Option<&[SeriesColumn]> {
         None
     }
 }
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Evaluated {
+pub struct EvalResult {
     /// The value of the expression.
     pub value: QueryValue,
     /// The warnings and infos.
@@ -106,22 +107,22 @@ pub(crate) type Result<T> = std::result::Result<T, EvalError>;
 /// [`EvalError`] if the query is invalid, exceeds a limit or is canceled, or if storage fails.
 pub fn evaluate(
     expr: &Expr,
-    grid: Grid,
+    grid: EvalGrid,
     storage: &dyn Storage,
     sources: &dyn Sources,
     options: &EvalOptions,
-) -> std::result::Result<Evaluated, EvalError> {
+) -> std::result::Result<EvalResult, EvalError> {
     let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
     if options.query.start_ms != options.query.end_ms {
         check_range_type(expr)?;
     }
-    evaluator.counts_are_result = matches!(&expr.without_parens().kind,
+    evaluator.is_root_count_values = matches!(&expr.without_parens().kind,
         ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues);
     let value = evaluator.eval(expr, grid)?;
     let value = result::finish(value, expr, grid, options.delayed_name_removal)?;
-    let (notes, stats) = evaluator.finish();
-    let annotations = notes.render(options.query_text.as_deref());
-    Ok(Evaluated { value, annotations, stats })
+    let (collector, stats) = evaluator.finish();
+    let annotations = collector.render(options.query_text.as_deref());
+    Ok(EvalResult { value, annotations, stats })
 }
 
 /// Evaluates an instant vector that is part of a larger query. Metric names that are marked for removal are
@@ -132,16 +133,16 @@ pub fn evaluate(
 /// See [`evaluate`].
 pub fn evaluate_part(
     expr: &Expr,
-    grid: Grid,
+    grid: EvalGrid,
     storage: &dyn Storage,
     sources: &dyn Sources,
     options: &EvalOptions,
-) -> std::result::Result<(Vec<Column>, Notes, EvalStats), EvalError> {
+) -> std::result::Result<(Vec<SeriesColumn>, AnnotationCollector, EvalStats), EvalError> {
     let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
     let columns = evaluator.eval_columns(expr, grid)?;
     let columns = result::finish_part(columns, options.delayed_name_removal)?;
-    let (notes, stats) = evaluator.finish();
-    Ok((columns, notes, stats))
+    let (annotations, stats) = evaluator.finish();
+    Ok((columns, annotations, stats))
 }
 
 /// Evaluates the operand of an aggregation and folds it into one state per group, sorted by group labels.
@@ -153,15 +154,15 @@ pub fn evaluate_part(
 pub fn evaluate_partial(
     spec: &PartialSpec,
     expr: &Expr,
-    grid: Grid,
+    grid: EvalGrid,
     storage: &dyn Storage,
     sources: &dyn Sources,
     options: &EvalOptions,
-) -> std::result::Result<(Vec<GroupState>, Notes, EvalStats), EvalError> {
+) -> std::result::Result<(Vec<GroupState>, AnnotationCollector, EvalStats), EvalError> {
     let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
     let states = evaluator.fold_groups(spec, expr, grid)?;
-    let (notes, stats) = evaluator.finish();
-    Ok((states, notes, stats))
+    let (annotations, stats) = evaluator.finish();
+    Ok((states, annotations, stats))
 }
 
 fn check_range_type(expr: &Expr) -> Result<()> {

@@ -7,7 +7,7 @@ mod pretty;
 pub(crate) mod text;
 
 pub use pretty::pretty;
-pub use text::{duration, quote};
+pub use text::{format_duration, quote};
 
 pub use crate::text::float_g;
 
@@ -17,7 +17,7 @@ use tricord_model::METRIC_NAME;
 
 use crate::ast::{
     Aggregate, AtModifier, Binary, BinaryOp, Cardinality, Duration, DurationExpr, Expr, ExprKind, Grouping,
-    Matching, MatrixSelector, NumberLiteral, RangeMode, Subquery, UnaryOp, VectorSelector,
+    MatrixSelector, NumberLiteral, RangeMode, Subquery, UnaryOp, VectorMatching, VectorSelector,
 };
 
 impl Display for Expr {
@@ -26,12 +26,12 @@ impl Display for Expr {
             ExprKind::Number(number) => Display::fmt(number, f),
             ExprKind::String(value) => f.write_str(&text::quote(value)),
             ExprKind::Paren(inner) => write!(f, "({inner})"),
-            ExprKind::Unary(op, inner) => write!(f, "{}{}", op.as_str(), Operand::of_sign(inner)),
+            ExprKind::Unary(op, inner) => write!(f, "{}{}", op.as_str(), PrintedOperand::for_unary(inner)),
             ExprKind::Binary(binary) => Display::fmt(&**binary, f),
             ExprKind::Aggregate(aggregate) => Display::fmt(&**aggregate, f),
             ExprKind::Call(call) => {
                 write!(f, "{}(", call.func.as_str())?;
-                list(f, &call.args)?;
+                write_list(f, &call.args)?;
                 f.write_char(')')
             }
             ExprKind::VectorSelector(selector) => Display::fmt(selector, f),
@@ -55,54 +55,59 @@ impl UnaryOp {
 }
 
 /// An operand, with the adjustments that make it parse back as the same operand.
-struct Operand<'a> {
+struct PrintedOperand<'a> {
     expr: &'a Expr,
     /// Whether the operand must be parenthesized.
-    parens: bool,
+    needs_parens: bool,
     /// Whether to print `Inf` instead of `+Inf`. In `+Inf ^ x`, the parser would apply the sign to the whole
     /// power.
-    unsigned: bool,
+    omit_plus_sign: bool,
 }
 
-impl<'a> Operand<'a> {
-    fn of_sign(expr: &'a Expr) -> Self {
+impl<'a> PrintedOperand<'a> {
+    fn for_unary(expr: &'a Expr) -> Self {
         // Only `^` binds tighter than a unary operator, and unary operators can be chained.
-        let sign = matches!(expr.kind, ExprKind::Unary(..));
-        Self { expr, parens: !sign && strength(expr) < BinaryOp::Pow.precedence(), unsigned: false }
-    }
-
-    fn of_binary(op: BinaryOp, expr: &'a Expr, left: bool) -> Self {
-        let (own, inner) = (op.precedence(), strength(expr));
-        let right_first = op == BinaryOp::Pow;
-        let parens = match &expr.kind {
-            // A unary expression needs parentheses only as the left operand of `^`.
-            ExprKind::Unary(..) => left && right_first,
-            ExprKind::Number(number) => {
-                left && right_first && number.value.is_sign_negative() && !number.value.is_nan()
-            }
-            _ => inner < own || (inner == own && left == right_first),
-        };
-        let infinite = matches!(&expr.kind, ExprKind::Number(number) if number.value == f64::INFINITY);
+        let is_unary = matches!(expr.kind, ExprKind::Unary(..));
         Self {
             expr,
-            parens: parens || (left && op.is_duration_operator() && ends_with_open_offset(expr)),
-            unsigned: left && right_first && infinite,
+            needs_parens: !is_unary && expr_precedence(expr) < BinaryOp::Pow.precedence(),
+            omit_plus_sign: false,
+        }
+    }
+
+    fn for_binary(op: BinaryOp, expr: &'a Expr, is_left: bool) -> Self {
+        let (outer, inner) = (op.precedence(), expr_precedence(expr));
+        let is_right_assoc = op == BinaryOp::Pow;
+        let needs_parens = match &expr.kind {
+            // A unary expression needs parentheses only as the left operand of `^`.
+            ExprKind::Unary(..) => is_left && is_right_assoc,
+            ExprKind::Number(number) => {
+                is_left && is_right_assoc && number.value.is_sign_negative() && !number.value.is_nan()
+            }
+            _ => inner < outer || (inner == outer && is_left == is_right_assoc),
+        };
+        let is_infinite = matches!(&expr.kind, ExprKind::Number(number) if number.value == f64::INFINITY);
+        Self {
+            expr,
+            needs_parens: needs_parens
+                || (is_left && op.is_duration_operator() && ends_with_open_offset(expr)),
+            omit_plus_sign: is_left && is_right_assoc && is_infinite,
         }
     }
 
     /// Creates the operand of a subquery. Without parentheses, the range would apply only to the last operand
     /// of an operator.
-    fn of_range(expr: &'a Expr) -> Self {
-        let parens = matches!(expr.kind, ExprKind::Binary(_) | ExprKind::Unary(..));
-        Self { expr, parens, unsigned: false }
+    fn for_subquery(expr: &'a Expr) -> Self {
+        let needs_parens = matches!(expr.kind, ExprKind::Binary(_) | ExprKind::Unary(..));
+        Self { expr, needs_parens, omit_plus_sign: false }
     }
 }
 
-impl Display for Operand<'_> {
+impl Display for PrintedOperand<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match () {
-            () if self.parens => write!(f, "({})", self.expr),
-            () if self.unsigned => f.write_str("Inf"),
+            () if self.needs_parens => write!(f, "({})", self.expr),
+            () if self.omit_plus_sign => f.write_str("Inf"),
             () => Display::fmt(self.expr, f),
         }
     }
@@ -110,7 +115,7 @@ impl Display for Operand<'_> {
 
 /// Returns the precedence of the outermost operator. Expressions without an operator have the highest
 /// precedence.
-fn strength(expr: &Expr) -> u8 {
+fn expr_precedence(expr: &Expr) -> u8 {
     match &expr.kind {
         ExprKind::Binary(binary) => binary.op.precedence(),
         ExprKind::Unary(..) => BinaryOp::Mul.precedence(),
@@ -137,9 +142,9 @@ fn ends_with_open_offset(expr: &Expr) -> bool {
 
 impl Display for Binary {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", Operand::of_binary(self.op, &self.lhs, true))?;
+        write!(f, "{} ", PrintedOperand::for_binary(self.op, &self.lhs, true))?;
         self.fmt_operator(f)?;
-        write!(f, " {}", Operand::of_binary(self.op, &self.rhs, false))
+        write!(f, " {}", PrintedOperand::for_binary(self.op, &self.rhs, false))
     }
 }
 
@@ -154,7 +159,7 @@ impl Binary {
     }
 }
 
-impl Display for Matching {
+impl Display for VectorMatching {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let group = match self.card {
             Cardinality::ManyToOne => Some("left"),
@@ -162,32 +167,32 @@ impl Display for Matching {
             Cardinality::OneToOne | Cardinality::ManyToMany => None,
         };
         if !self.labels.is_empty() || self.on || group.is_some() {
-            write!(f, " {} ({})", if self.on { "on" } else { "ignoring" }, labels(&self.labels))?;
+            write!(f, " {} ({})", if self.on { "on" } else { "ignoring" }, format_label_list(&self.labels))?;
         }
         if let Some(side) = group {
-            write!(f, " group_{side} ({})", labels(&self.include))?;
+            write!(f, " group_{side} ({})", format_label_list(&self.include))?;
         }
         match (self.fill_left, self.fill_right) {
             (Some(left), Some(right)) if left.to_bits() == right.to_bits() => {
-                write!(f, " fill ({})", text::short_float(left))
+                write!(f, " fill ({})", text::format_short_float(left))
             }
             (left, right) => {
                 if let Some(left) = left {
-                    write!(f, " fill_left ({})", text::short_float(left))?;
+                    write!(f, " fill_left ({})", text::format_short_float(left))?;
                 }
-                right.map_or(Ok(()), |right| write!(f, " fill_right ({})", text::short_float(right)))
+                right.map_or(Ok(()), |right| write!(f, " fill_right ({})", text::format_short_float(right)))
             }
         }
     }
 }
 
-fn labels(names: &[String]) -> String {
-    names.iter().map(|name| text::listed_label(name)).collect::<Vec<_>>().join(", ")
+fn format_label_list(names: &[String]) -> String {
+    names.iter().map(|name| text::format_grouping_label(name)).collect::<Vec<_>>().join(", ")
 }
 
-fn list(f: &mut Formatter<'_>, exprs: &[Expr]) -> fmt::Result {
-    for (at, expr) in exprs.iter().enumerate() {
-        if at > 0 {
+fn write_list(f: &mut Formatter<'_>, exprs: &[Expr]) -> fmt::Result {
+    for (index, expr) in exprs.iter().enumerate() {
+        if index > 0 {
             f.write_str(", ")?;
         }
         Display::fmt(expr, f)?;
@@ -205,11 +210,11 @@ impl Aggregate {
 impl Display for Grouping {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         if self.without {
-            write!(f, " without ({}) ", labels(&self.labels))
+            write!(f, " without ({}) ", format_label_list(&self.labels))
         } else if self.labels.is_empty() {
             Ok(())
         } else {
-            write!(f, " by ({}) ", labels(&self.labels))
+            write!(f, " by ({}) ", format_label_list(&self.labels))
         }
     }
 }
@@ -228,19 +233,19 @@ impl Display for NumberLiteral {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let ms = self.value * 1000.0;
         if !self.duration || !ms.is_finite() || ms.abs() >= i64::MAX as f64 {
-            return f.write_str(&text::float(self.value));
+            return f.write_str(&text::format_float(self.value));
         }
         if ms == 0.0 && ms.is_sign_negative() {
             return f.write_str("-0s");
         }
-        f.write_str(&text::duration(ms.round() as i64))
+        f.write_str(&text::format_duration(ms.round() as i64))
     }
 }
 
 impl Display for Duration {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Constant(ms) => f.write_str(&text::duration(*ms)),
+            Self::Constant(ms) => f.write_str(&text::format_duration(*ms)),
             Self::Expr(expr) => Display::fmt(expr, f),
         }
     }
@@ -274,63 +279,66 @@ impl Display for AtModifier {
     }
 }
 
-fn at(f: &mut Formatter<'_>, at: Option<AtModifier>) -> fmt::Result {
-    at.map_or(Ok(()), |at| Display::fmt(&at, f))
+fn write_at_modifier(f: &mut Formatter<'_>, modifier: Option<AtModifier>) -> fmt::Result {
+    modifier.map_or(Ok(()), |at| Display::fmt(&at, f))
 }
 
-fn mode(f: &mut Formatter<'_>, mode: RangeMode) -> fmt::Result {
-    f.write_str(match mode {
+fn write_mode(f: &mut Formatter<'_>, range_mode: RangeMode) -> fmt::Result {
+    f.write_str(match range_mode {
         RangeMode::Default => "",
         RangeMode::Anchored => " anchored",
         RangeMode::Smoothed => " smoothed",
     })
 }
 
-fn offset(f: &mut Formatter<'_>, offset: &Duration) -> fmt::Result {
-    if *offset == Duration::Constant(0) { Ok(()) } else { write!(f, " offset {offset}") }
+fn write_offset(f: &mut Formatter<'_>, duration: &Duration) -> fmt::Result {
+    if *duration == Duration::Constant(0) { Ok(()) } else { write!(f, " offset {duration}") }
 }
 
 /// Writes the metric name and matchers, without modifiers.
-fn bare_selector(f: &mut Formatter<'_>, selector: &VectorSelector) -> fmt::Result {
-    let plain = text::is_plain_metric(&selector.name);
-    let named = |m: &&tricord_model::Matcher| {
-        plain && m.name == METRIC_NAME && m.op == tricord_model::MatchOp::Equal && m.value == selector.name
+fn write_bare_selector(f: &mut Formatter<'_>, selector: &VectorSelector) -> fmt::Result {
+    let is_plain_name = text::is_plain_metric(&selector.name);
+    let is_name_matcher = |m: &&tricord_model::Matcher| {
+        is_plain_name
+            && m.name == METRIC_NAME
+            && m.op == tricord_model::MatchOp::Equal
+            && m.value == selector.name
     };
     let mut matchers: Vec<String> = selector
         .matchers
         .iter()
-        .filter(|m| !named(m))
-        .map(|m| format!("{}{}{}", text::label(&m.name), m.op.as_str(), text::quote(&m.value)))
+        .filter(|m| !is_name_matcher(m))
+        .map(|m| format!("{}{}{}", text::format_label(&m.name), m.op.as_str(), text::quote(&m.value)))
         .collect();
     matchers.sort_unstable();
-    if plain {
+    if is_plain_name {
         f.write_str(&selector.name)?;
     }
-    if plain && matchers.is_empty() { Ok(()) } else { write!(f, "{{{}}}", matchers.join(",")) }
+    if is_plain_name && matchers.is_empty() { Ok(()) } else { write!(f, "{{{}}}", matchers.join(",")) }
 }
 
 impl Display for VectorSelector {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        bare_selector(f, self)?;
-        at(f, self.at)?;
-        mode(f, self.mode)?;
-        offset(f, &self.offset)
+        write_bare_selector(f, self)?;
+        write_at_modifier(f, self.at)?;
+        write_mode(f, self.mode)?;
+        write_offset(f, &self.offset)
     }
 }
 
 impl Display for MatrixSelector {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        bare_selector(f, &self.selector)?;
+        write_bare_selector(f, &self.selector)?;
         write!(f, "[{}]", self.range)?;
-        mode(f, self.selector.mode)?;
-        at(f, self.selector.at)?;
-        offset(f, &self.selector.offset)
+        write_mode(f, self.selector.mode)?;
+        write_at_modifier(f, self.selector.at)?;
+        write_offset(f, &self.selector.offset)
     }
 }
 
 impl Display for Subquery {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        Display::fmt(&Operand::of_range(&self.expr), f)?;
+        Display::fmt(&PrintedOperand::for_subquery(&self.expr), f)?;
         self.fmt_suffix(f)
     }
 }
@@ -342,8 +350,8 @@ impl Subquery {
             Some(step) => write!(f, "[{}:{step}]", self.range)?,
             None => write!(f, "[{}:]", self.range)?,
         }
-        at(f, self.at)?;
-        offset(f, &self.offset)
+        write_at_modifier(f, self.at)?;
+        write_offset(f, &self.offset)
     }
 }
 

@@ -51,7 +51,7 @@ impl Function {
     /// Looks up a function by its case-sensitive name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.binary_search_by(|f| f.as_str().cmp(name)).ok().map(|at| Self::ALL[at])
+        Self::ALL.binary_search_by(|f| f.as_str().cmp(name)).ok().map(|index| Self::ALL[index])
     }
 
     /// Returns the function's name in PromQL.
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_every_name_is_found() {
+    fn table_is_sorted_and_searchable_by_name() {
         assert_eq!(Function::ALL.len(), 92);
         assert!(Function::ALL.windows(2).all(|w| w[0].as_str() < w[1].as_str()));
         for f in Function::ALL {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_variadic_functions_leave_arguments_out() {
+    fn signatures_match_table() {
         let signature = Function::LabelJoin.signature();
         assert_eq!((signature.variadic, signature.args.len()), (-1, 4));
         assert!(Function::MinOf.signature().experimental);

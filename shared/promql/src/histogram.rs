@@ -14,29 +14,29 @@ mod trim;
 
 use tricord_model::{BucketSpan, FloatHistogram};
 
-pub use arithmetic::{Combined, Incompatible, add, subtract};
+pub use arithmetic::{CombineFlags, IncompatibleSchemas, add, subtract};
 pub(crate) use arithmetic::{divide, scale, to_schema};
 pub use buckets::{Bucket, all_buckets};
 pub(crate) use compare::{detect_reset, equals};
-pub(crate) use hints::stats_only;
+pub(crate) use hints::strip_buckets;
 pub use hints::{set_reset_hints, stored_reset_hint};
-pub(crate) use quantile::{NanNote, fraction, quantile, variance};
-pub(crate) use text::describe;
-pub use text::test_expression;
+pub(crate) use quantile::{NanWarning, fraction, quantile, variance};
+pub(crate) use text::format_histogram;
+pub use text::format_test_expression;
 pub(crate) use trim::trim;
 
 /// Pairs of bucket index and count, sorted by index.
-pub type Sparse = Vec<(i32, f64)>;
+pub type IndexedBuckets = Vec<(i32, f64)>;
 
 /// Expands the spans of the positive or negative side into pairs of bucket index and count.
 #[must_use]
-pub fn sparse(spans: &[BucketSpan], buckets: &[f64]) -> Sparse {
+pub fn expand_spans(spans: &[BucketSpan], buckets: &[f64]) -> IndexedBuckets {
     let mut out = Vec::with_capacity(buckets.len());
     let mut index = 0i32;
-    let mut next = buckets.iter();
+    let mut counts = buckets.iter();
     for span in spans {
         index = index.wrapping_add(span.offset);
-        for value in next.by_ref().take(span.length as usize) {
+        for value in counts.by_ref().take(span.length as usize) {
             out.push((index, *value));
             index = index.wrapping_add(1);
         }
@@ -45,10 +45,10 @@ pub fn sparse(spans: &[BucketSpan], buckets: &[f64]) -> Sparse {
 }
 
 /// Converts indexed buckets back to spans and counts. The inverse of [`expand_spans`].
-pub(crate) fn dense(sparse: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
+pub(crate) fn build_spans(buckets: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
     let mut spans: Vec<BucketSpan> = Vec::new();
     let mut end = 0i32;
-    for (index, _) in sparse {
+    for (index, _) in buckets {
         match spans.last_mut() {
             Some(span) if *index == end => span.length += 1,
             Some(_) => spans.push(BucketSpan { offset: index.wrapping_sub(end), length: 1 }),
@@ -56,43 +56,43 @@ pub(crate) fn dense(sparse: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
         }
         end = index.wrapping_add(1);
     }
-    (spans, sparse.iter().map(|(_, value)| *value).collect())
+    (spans, buckets.iter().map(|(_, value)| *value).collect())
 }
 
 /// Drops empty buckets.
 pub fn compact(histogram: &mut FloatHistogram) {
-    let tidy = |spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>| {
-        let mut all = sparse(spans, buckets);
-        all.retain(|(_, population)| *population != 0.0);
-        (*spans, *buckets) = dense(&all);
+    let drop_empty = |spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>| {
+        let mut all = expand_spans(spans, buckets);
+        all.retain(|(_, count)| *count != 0.0);
+        (*spans, *buckets) = build_spans(&all);
     };
-    tidy(&mut histogram.positive_spans, &mut histogram.positive_buckets);
-    tidy(&mut histogram.negative_spans, &mut histogram.negative_buckets);
+    drop_empty(&mut histogram.positive_spans, &mut histogram.positive_buckets);
+    drop_empty(&mut histogram.negative_spans, &mut histogram.negative_buckets);
 }
 
 /// Returns the number of float samples that a histogram counts as: its size in bytes divided by 16, the size
 /// of a float sample.
 pub(crate) fn sample_weight(histogram: &FloatHistogram) -> u64 {
-    let eights = histogram.positive_spans.len()
+    let words = histogram.positive_spans.len()
         + histogram.negative_spans.len()
         + histogram.positive_buckets.len()
         + histogram.negative_buckets.len()
         + histogram.custom_values.len();
-    (168 + 8 * eights as u64 + 8) / 16
+    (168 + 8 * words as u64 + 8) / 16
 }
 
 /// Returns whether the span lengths add up to the number of buckets. All operations in this module preserve
 /// this invariant.
 pub(crate) fn is_well_formed(histogram: &FloatHistogram) -> bool {
-    let named = |spans: &[BucketSpan]| spans.iter().map(|span| span.length as usize).sum::<usize>();
-    named(&histogram.positive_spans) == histogram.positive_buckets.len()
-        && named(&histogram.negative_spans) == histogram.negative_buckets.len()
+    let span_length = |spans: &[BucketSpan]| spans.iter().map(|span| span.length as usize).sum::<usize>();
+    span_length(&histogram.positive_spans) == histogram.positive_buckets.len()
+        && span_length(&histogram.negative_spans) == histogram.negative_buckets.len()
 }
 
 /// Adds two histograms, using the lower resolution, the wider zero bucket and the intersection of the custom
 /// bounds. Returns `None` if one has exponential buckets and the other has custom buckets.
 #[must_use]
-pub fn sum_of(left: &FloatHistogram, right: &FloatHistogram) -> Option<FloatHistogram> {
+pub fn checked_sum(left: &FloatHistogram, right: &FloatHistogram) -> Option<FloatHistogram> {
     let mut sum = left.clone();
     add(&mut sum, right).ok().map(|_| sum)
 }

@@ -13,7 +13,7 @@ use crate::format::text;
 #[must_use]
 pub fn to_json(expr: &Expr) -> Value {
     match &expr.kind {
-        ExprKind::Number(number) => json!({"type": "numberLiteral", "val": text::float(number.value)}),
+        ExprKind::Number(number) => json!({"type": "numberLiteral", "val": text::format_float(number.value)}),
         ExprKind::String(value) => json!({"type": "stringLiteral", "val": value}),
         ExprKind::Paren(inner) => json!({"type": "parenExpr", "expr": to_json(inner)}),
         ExprKind::Unary(op, inner) => json!({"type": "unaryExpr", "op": op.as_str(), "expr": to_json(inner)}),
@@ -42,8 +42,8 @@ pub fn to_json(expr: &Expr) -> Value {
         ExprKind::VectorSelector(selector) => selector_json(selector, "vectorSelector"),
         ExprKind::MatrixSelector(matrix) => {
             let mut value = selector_json(&matrix.selector, "matrixSelector");
-            value["range"] = milliseconds(&matrix.range).into();
-            value["rangeExpr"] = duration_expr(&matrix.range);
+            value["range"] = constant_ms(&matrix.range).into();
+            value["rangeExpr"] = duration_expr_or_null(&matrix.range);
             value
         }
         ExprKind::Remote(remote) => json!({"type": "remote", "id": remote.id}),
@@ -52,12 +52,12 @@ pub fn to_json(expr: &Expr) -> Value {
             json!({
                 "type": "subquery",
                 "expr": to_json(&subquery.expr),
-                "range": milliseconds(&subquery.range),
-                "rangeExpr": duration_expr(&subquery.range),
-                "offset": milliseconds(&subquery.offset),
-                "offsetExpr": duration_expr(&subquery.offset),
-                "step": subquery.step.as_ref().map_or(0, milliseconds),
-                "stepExpr": subquery.step.as_ref().map(duration_expr),
+                "range": constant_ms(&subquery.range),
+                "rangeExpr": duration_expr_or_null(&subquery.range),
+                "offset": constant_ms(&subquery.offset),
+                "offsetExpr": duration_expr_or_null(&subquery.offset),
+                "step": subquery.step.as_ref().map_or(0, constant_ms),
+                "stepExpr": subquery.step.as_ref().map(duration_expr_or_null),
                 "timestamp": timestamp,
                 "startOrEnd": start_or_end,
             })
@@ -101,8 +101,8 @@ fn selector_json(selector: &VectorSelector, kind: &str) -> Value {
     json!({
         "type": kind,
         "name": selector.name,
-        "offset": milliseconds(&selector.offset),
-        "offsetExpr": duration_expr(&selector.offset),
+        "offset": constant_ms(&selector.offset),
+        "offsetExpr": duration_expr_or_null(&selector.offset),
         "matchers": matchers,
         "timestamp": timestamp,
         "startOrEnd": start_or_end,
@@ -111,7 +111,7 @@ fn selector_json(selector: &VectorSelector, kind: &str) -> Value {
     })
 }
 
-fn milliseconds(duration: &Duration) -> i64 {
+fn constant_ms(duration: &Duration) -> i64 {
     match duration {
         Duration::Constant(ms) => *ms,
         Duration::Expr(_) => 0,
@@ -119,7 +119,7 @@ fn milliseconds(duration: &Duration) -> i64 {
 }
 
 /// Returns the tree of a duration expression, or `null` for a constant.
-fn duration_expr(duration: &Duration) -> Value {
+fn duration_expr_or_null(duration: &Duration) -> Value {
     match duration {
         Duration::Constant(_) => Value::Null,
         Duration::Expr(expr) => duration_json(expr),
@@ -130,7 +130,7 @@ fn duration_json(expr: &DurationExpr) -> Value {
     let node = |op: &str, lhs: Value, rhs: Value| json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": false});
     match expr {
         DurationExpr::Number(NumberLiteral { value, duration }) => {
-            json!({"type": "numberLiteral", "val": text::float(*value), "duration": duration})
+            json!({"type": "numberLiteral", "val": text::format_float(*value), "duration": duration})
         }
         DurationExpr::Step => node("step", Value::Null, Value::Null),
         DurationExpr::Range => node("range", Value::Null, Value::Null),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn trees_have_the_shape_of_the_api() {
+    fn matches_parse_query_format() {
         let selector = json!({
             "type": "matrixSelector", "name": "m", "range": 300_000, "rangeExpr": null, "offset": 60_000,
             "offsetExpr": null, "timestamp": 1500, "startOrEnd": null, "anchored": false, "smoothed": false,
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scalar_side_has_no_matching() {
+    fn scalar_operands_have_null_matching() {
         let two = json!({"type": "numberLiteral", "val": "2"});
         check(
             "2 > bool 2",
@@ -203,21 +203,25 @@ mod tests {
         );
     }
     #[test]
-    fn calculated_durations_are_trees() {
+    fn duration_expressions_are_nested_nodes() {
         let number =
             |val: &str, duration: bool| json!({"type": "numberLiteral", "val": val, "duration": duration});
         let node = |op: &str, lhs: Value, rhs: Value, wrapped: bool| json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": wrapped});
         let null = Value::Null;
-        let of = |query: &str, key: &str| to_json(&parse(query, &Default::default()).unwrap())[key].clone();
-        assert_eq!(of("m[5m]", "rangeExpr"), null);
-        assert_eq!(of("m[5m+60]", "rangeExpr"), node("+", number("300", true), number("60", false), false));
-        assert_eq!(of("m[5m+60]", "range"), json!(0));
+        let json_field =
+            |query: &str, key: &str| to_json(&parse(query, &Default::default()).unwrap())[key].clone();
+        assert_eq!(json_field("m[5m]", "rangeExpr"), null);
         assert_eq!(
-            of("m[5m] offset (10m/2)", "offsetExpr"),
+            json_field("m[5m+60]", "rangeExpr"),
+            node("+", number("300", true), number("60", false), false)
+        );
+        assert_eq!(json_field("m[5m+60]", "range"), json!(0));
+        assert_eq!(
+            json_field("m[5m] offset (10m/2)", "offsetExpr"),
             node("/", number("600", true), number("2", false), true)
         );
         assert_eq!(
-            of("m[max_of(step(), -(range()))]", "rangeExpr"),
+            json_field("m[max_of(step(), -(range()))]", "rangeExpr"),
             node(
                 "max_of",
                 node("step", null.clone(), null.clone(), false),
@@ -225,16 +229,22 @@ mod tests {
                 false
             )
         );
-        assert_eq!(of("m[(5m)]", "rangeExpr"), node("+", null.clone(), number("300", true), true));
+        assert_eq!(json_field("m[(5m)]", "rangeExpr"), node("+", null.clone(), number("300", true), true));
         assert_eq!(
-            of("m offset +(5m+1s)", "offsetExpr"),
+            json_field("m offset +(5m+1s)", "offsetExpr"),
             node("+", number("300", true), number("1", true), true)
         );
         let subquery = "m[5m*2:min_of(1m, 2m)] offset -step()";
-        assert_eq!(of(subquery, "rangeExpr"), node("*", number("300", true), number("2", false), false));
-        assert_eq!(of(subquery, "stepExpr"), node("min_of", number("60", true), number("120", true), false));
+        assert_eq!(
+            json_field(subquery, "rangeExpr"),
+            node("*", number("300", true), number("2", false), false)
+        );
+        assert_eq!(
+            json_field(subquery, "stepExpr"),
+            node("min_of", number("60", true), number("120", true), false)
+        );
         let step = node("step", null.clone(), null.clone(), false);
-        assert_eq!(of(subquery, "offsetExpr"), node("-", null.clone(), step, false));
-        assert_eq!(of("m[5m:]", "stepExpr"), null);
+        assert_eq!(json_field(subquery, "offsetExpr"), node("-", null.clone(), step, false));
+        assert_eq!(json_field("m[5m:]", "stepExpr"), null);
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use tricord_model::FloatHistogram;
 
-use crate::annotations::Notes;
+use crate::annotations::AnnotationCollector;
 use crate::ast::{Pos, RangeMode};
 use crate::error::EvalError;
 use crate::functions::Function;
@@ -25,7 +25,7 @@ use crate::functions::Function;
 /// The samples of one series in one range. Floats and histograms are stored separately, each sorted by
 /// timestamp.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Window<'a> {
+pub(crate) struct SampleWindow<'a> {
     pub(crate) t_ms: &'a [i64],
     pub(crate) floats: &'a [f64],
     /// The start timestamps of the floats, or empty if there are none.
@@ -36,7 +36,7 @@ pub(crate) struct Window<'a> {
     pub(crate) histogram_start_ms: &'a [i64],
 }
 
-impl Window<'_> {
+impl SampleWindow<'_> {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.floats.is_empty() && self.histograms.is_empty()
@@ -69,14 +69,14 @@ pub(crate) struct KernelContext<'a> {
     pub(crate) pos: Pos,
     pub(crate) first_arg_pos: Pos,
     pub(crate) args_pos: Pos,
-    pub(crate) notes: &'a mut Notes,
+    pub(crate) annotations: &'a mut AnnotationCollector,
     /// A buffer for kernels that sort, reused across windows.
     pub(crate) scratch: &'a mut Vec<f64>,
 }
 
 impl KernelContext<'_> {
-    pub(crate) fn mixed(&mut self) -> Option<Out> {
-        self.notes.mixed_floats_histograms(self.pos, self.name);
+    pub(crate) fn reject_mixed_window(&mut self) -> Option<WindowValue> {
+        self.annotations.warn_mixed_types(self.pos, self.name);
         None
     }
 
@@ -88,7 +88,7 @@ impl KernelContext<'_> {
 
 /// The result of a kernel for one window.
 #[derive(Clone, Debug)]
-pub(crate) enum Out {
+pub(crate) enum WindowValue {
     Float(f64),
     Histogram(FloatHistogram),
     /// An input histogram that is returned without copying.
@@ -96,14 +96,17 @@ pub(crate) enum Out {
 }
 
 /// Applies the range function in `context` to a non-empty window.
-pub(crate) fn apply(context: &mut KernelContext<'_>, window: &Window<'_>) -> Result<Option<Out>, EvalError> {
+pub(crate) fn apply(
+    context: &mut KernelContext<'_>,
+    window: &SampleWindow<'_>,
+) -> Result<Option<WindowValue>, EvalError> {
     use Function as F;
     Ok(match context.function {
-        F::Rate => rate::extrapolated(context, window, true, true),
-        F::Increase => rate::extrapolated(context, window, true, false),
-        F::Delta => rate::extrapolated(context, window, false, false),
-        F::Irate => rate::instant(context, window, true),
-        F::Idelta => rate::instant(context, window, false),
+        F::Rate => rate::extrapolated_rate(context, window, true, true),
+        F::Increase => rate::extrapolated_rate(context, window, true, false),
+        F::Delta => rate::extrapolated_rate(context, window, false, false),
+        F::Irate => rate::instant_rate(context, window, true),
+        F::Idelta => rate::instant_rate(context, window, false),
         F::Resets => changes::resets(context, window),
         F::Changes => changes::changes(context, window),
         F::Deriv => regression::deriv(context, window),
@@ -111,15 +114,15 @@ pub(crate) fn apply(context: &mut KernelContext<'_>, window: &Window<'_>) -> Res
         F::DoubleExponentialSmoothing => return regression::double_exponential_smoothing(context, window),
         F::SumOverTime => over_time::sum(context, window),
         F::AvgOverTime => over_time::avg(context, window),
-        F::CountOverTime => Some(Out::Float((window.floats.len() + window.histograms.len()) as f64)),
-        F::PresentOverTime => Some(Out::Float(1.0)),
+        F::CountOverTime => Some(WindowValue::Float((window.floats.len() + window.histograms.len()) as f64)),
+        F::PresentOverTime => Some(WindowValue::Float(1.0)),
         F::FirstOverTime => over_time::first(window),
         F::LastOverTime => over_time::last(window),
         F::MinOverTime | F::MaxOverTime | F::TsOfMinOverTime | F::TsOfMaxOverTime => {
-            over_time::extreme(context, window)
+            over_time::min_or_max(context, window)
         }
-        F::TsOfFirstOverTime => over_time::time_of(window, false),
-        F::TsOfLastOverTime => over_time::time_of(window, true),
+        F::TsOfFirstOverTime => over_time::edge_timestamp(window, false),
+        F::TsOfLastOverTime => over_time::edge_timestamp(window, true),
         F::StddevOverTime | F::StdvarOverTime => over_time::variance(context, window),
         F::QuantileOverTime => over_time::quantile(context, window),
         F::MadOverTime => over_time::median_absolute_deviation(context, window),

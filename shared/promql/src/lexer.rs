@@ -9,10 +9,10 @@ use crate::format::text::quote_char;
 
 /// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum TokenKind {
     /// The end of the input.
     Eof,
-    /// Invalid input. This is always the last token, and [`Tokens::error`] holds the message.
+    /// Invalid input. This is always the last token, and [`TokenList::error`] holds the message.
     Error,
     Comma,
     Colon,
@@ -67,20 +67,20 @@ pub(crate) enum Keyword {
 /// A token and its position in the query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Token {
-    pub(crate) kind: Kind,
+    pub(crate) kind: TokenKind,
     pub(crate) pos: Pos,
 }
 
-/// The tokens of a query. The last token is [`Kind::Eof`] or [`Kind::Error`].
+/// The tokens of a query. The last token is [`TokenKind::Eof`] or [`TokenKind::Error`].
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub(crate) struct TokenList {
     pub(crate) list: Vec<Token>,
     /// The error message, if the last token is an error.
     pub(crate) error: Option<String>,
 }
 
 /// Splits a query into tokens. Positions are 32-bit, so `input` must be shorter than 4 GiB.
-pub(crate) fn tokenize(input: &str) -> Tokens {
+pub(crate) fn tokenize(input: &str) -> TokenList {
     let mut lexer = Lexer {
         input,
         pos: 0,
@@ -88,7 +88,7 @@ pub(crate) fn tokenize(input: &str) -> Tokens {
         paren_depth: 0,
         brace_open: false,
         bracket_open: false,
-        got_colon: false,
+        seen_colon: false,
         bracket_empty: true,
         after_value: false,
         list: Vec::with_capacity(input.len() / 4 + 2),
@@ -96,9 +96,9 @@ pub(crate) fn tokenize(input: &str) -> Tokens {
     let error = lexer.run().err();
     if error.is_some() {
         let pos = Pos { start: lexer.start as u32, end: input.len() as u32 };
-        lexer.list.push(Token { kind: Kind::Error, pos });
+        lexer.list.push(Token { kind: TokenKind::Error, pos });
     }
-    Tokens { list: lexer.list, error }
+    TokenList { list: lexer.list, error }
 }
 
 struct Lexer<'a> {
@@ -110,7 +110,7 @@ struct Lexer<'a> {
     brace_open: bool,
     bracket_open: bool,
     /// Whether the open brackets contain a colon so far.
-    got_colon: bool,
+    seen_colon: bool,
     /// Whether the open brackets contain no token so far.
     bracket_empty: bool,
     /// Whether the open brackets contain a number or duration so far. After that, the top-level rules apply,
@@ -119,29 +119,29 @@ struct Lexer<'a> {
     list: Vec<Token>,
 }
 
-type Step = Result<(), String>;
+type LexResult = Result<(), String>;
 
 impl Lexer<'_> {
-    fn run(&mut self) -> Step {
+    fn run(&mut self) -> LexResult {
         loop {
-            self.skip_blanks();
+            self.skip_whitespace();
             self.start = self.pos;
             let Some(c) = self.next() else {
-                self.end_of_input()?;
-                self.emit(Kind::Eof);
+                self.check_end_of_input()?;
+                self.emit(TokenKind::Eof);
                 return Ok(());
             };
             if self.brace_open {
-                self.in_braces(c)?;
+                self.lex_in_braces(c)?;
             } else if self.bracket_open && !self.after_value {
-                self.in_brackets(c)?;
+                self.lex_in_brackets(c)?;
             } else {
-                self.outside(c)?;
+                self.lex_top_level(c)?;
             }
         }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         loop {
             match self.peek() {
                 Some(' ' | '\t' | '\n' | '\r') => self.pos += 1,
@@ -154,7 +154,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn end_of_input(&self) -> Step {
+    fn check_end_of_input(&self) -> LexResult {
         if self.brace_open {
             return Err("unexpected end of input inside braces".into());
         }
@@ -170,111 +170,111 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    fn outside(&mut self, c: char) -> Step {
+    fn lex_top_level(&mut self, c: char) -> LexResult {
         let kind = match c {
-            ',' => Kind::Comma,
-            '*' => Kind::Op(BinaryOp::Mul),
-            '/' => Kind::Op(BinaryOp::Div),
-            '%' => Kind::Op(BinaryOp::Mod),
-            '+' => Kind::Op(BinaryOp::Add),
-            '-' => Kind::Op(BinaryOp::Sub),
-            '^' => Kind::Op(BinaryOp::Pow),
-            '@' => Kind::At,
-            '=' | '!' | '<' | '>' => self.comparison(c)?,
-            '"' | '\'' => return self.string(c),
-            '`' => return self.raw_string(),
+            ',' => TokenKind::Comma,
+            '*' => TokenKind::Op(BinaryOp::Mul),
+            '/' => TokenKind::Op(BinaryOp::Div),
+            '%' => TokenKind::Op(BinaryOp::Mod),
+            '+' => TokenKind::Op(BinaryOp::Add),
+            '-' => TokenKind::Op(BinaryOp::Sub),
+            '^' => TokenKind::Op(BinaryOp::Pow),
+            '@' => TokenKind::At,
+            '=' | '!' | '<' | '>' => self.lex_comparison(c)?,
+            '"' | '\'' => return self.lex_string(c),
+            '`' => return self.lex_raw_string(),
             '(' => self.open_paren(),
             ')' => return self.close_paren(),
             '{' => {
                 self.brace_open = true;
-                Kind::LeftBrace
+                TokenKind::LeftBrace
             }
-            ':' if self.bracket_open && self.got_colon => {
+            ':' if self.bracket_open && self.seen_colon => {
                 return Err(format!("unexpected colon {}", quote_char(c)));
             }
             ':' if self.bracket_open => {
-                self.got_colon = true;
-                Kind::Colon
+                self.seen_colon = true;
+                TokenKind::Colon
             }
             '[' if self.bracket_open => return Err(format!("unexpected left bracket {}", quote_char(c))),
             ']' if self.bracket_open => {
                 self.bracket_open = false;
                 self.after_value = false;
-                Kind::RightBracket
+                TokenKind::RightBracket
             }
             '[' => {
                 self.bracket_open = true;
-                self.got_colon = false;
+                self.seen_colon = false;
                 self.bracket_empty = true;
                 self.after_value = false;
-                Kind::LeftBracket
+                TokenKind::LeftBracket
             }
             ']' => return Err(format!("unexpected right bracket {}", quote_char(c))),
             _ if c.is_ascii_digit() || (c == '.' && self.peek_is(|n| n.is_ascii_digit())) => {
-                return self.number_or_duration();
+                return self.lex_number_or_duration();
             }
-            _ if is_alpha(c) && self.bracket_open => return self.duration_word(c),
-            _ if is_alpha(c) || c == ':' => return self.word(),
+            _ if is_alpha(c) && self.bracket_open => return self.lex_duration_keyword(c),
+            _ if is_alpha(c) || c == ':' => return self.lex_word(),
             _ => return Err(format!("unexpected character: {}", quote_char(c))),
         };
         self.emit(kind);
         Ok(())
     }
 
-    fn comparison(&mut self, c: char) -> Result<Kind, String> {
+    fn lex_comparison(&mut self, c: char) -> Result<TokenKind, String> {
         let next = self.peek();
-        let (kind, taken) = match (c, next) {
-            ('=', Some('=')) => (Kind::Op(BinaryOp::Eql), true),
+        let (kind, is_two_chars) = match (c, next) {
+            ('=', Some('=')) => (TokenKind::Op(BinaryOp::Eql), true),
             ('=', Some('~')) => return Err(format!("unexpected character after '=': {}", quote_char('~'))),
-            ('=', _) => (Kind::Eql, false),
-            ('!', Some('=')) => (Kind::Op(BinaryOp::Neq), true),
+            ('=', _) => (TokenKind::Eql, false),
+            ('!', Some('=')) => (TokenKind::Op(BinaryOp::Neq), true),
             ('!', other) => {
                 return Err(format!(
                     "unexpected character after '!': {}",
                     quote_char(other.unwrap_or('\u{fffd}'))
                 ));
             }
-            ('<', Some('=')) => (Kind::Op(BinaryOp::Lte), true),
-            ('<', Some('/')) => (Kind::Op(BinaryOp::TrimUpper), true),
-            ('<', _) => (Kind::Op(BinaryOp::Lss), false),
-            (_, Some('=')) => (Kind::Op(BinaryOp::Gte), true),
-            (_, Some('/')) => (Kind::Op(BinaryOp::TrimLower), true),
-            (_, _) => (Kind::Op(BinaryOp::Gtr), false),
+            ('<', Some('=')) => (TokenKind::Op(BinaryOp::Lte), true),
+            ('<', Some('/')) => (TokenKind::Op(BinaryOp::TrimUpper), true),
+            ('<', _) => (TokenKind::Op(BinaryOp::Lss), false),
+            (_, Some('=')) => (TokenKind::Op(BinaryOp::Gte), true),
+            (_, Some('/')) => (TokenKind::Op(BinaryOp::TrimLower), true),
+            (_, _) => (TokenKind::Op(BinaryOp::Gtr), false),
         };
-        if taken {
+        if is_two_chars {
             self.pos += 1;
         }
         Ok(kind)
     }
 
-    fn open_paren(&mut self) -> Kind {
+    fn open_paren(&mut self) -> TokenKind {
         self.paren_depth += 1;
-        Kind::LeftParen
+        TokenKind::LeftParen
     }
 
-    fn close_paren(&mut self) -> Step {
+    fn close_paren(&mut self) -> LexResult {
         if self.paren_depth == 0 {
             self.start = self.pos;
             return Err(format!("unexpected right parenthesis {}", quote_char(')')));
         }
         self.paren_depth -= 1;
-        self.emit(Kind::RightParen);
+        self.emit(TokenKind::RightParen);
         Ok(())
     }
 
-    fn in_braces(&mut self, c: char) -> Step {
+    fn lex_in_braces(&mut self, c: char) -> LexResult {
         let kind = match c {
-            ',' => Kind::Comma,
-            '"' | '\'' => return self.string(c),
-            '`' => return self.raw_string(),
+            ',' => TokenKind::Comma,
+            '"' | '\'' => return self.lex_string(c),
+            '`' => return self.lex_raw_string(),
             '=' if self.peek_is(|n| n == '~') => {
                 self.pos += 1;
-                Kind::EqlRegex
+                TokenKind::EqlRegex
             }
-            '=' => Kind::Eql,
+            '=' => TokenKind::Eql,
             '!' => match self.next() {
-                Some('~') => Kind::NeqRegex,
-                Some('=') => Kind::Op(BinaryOp::Neq),
+                Some('~') => TokenKind::NeqRegex,
+                Some('=') => TokenKind::Op(BinaryOp::Neq),
                 other => {
                     let found = quote_char(other.unwrap_or('\u{fffd}'));
                     return Err(format!("unexpected character after '!' inside braces: {found}"));
@@ -283,11 +283,11 @@ impl Lexer<'_> {
             '{' => return Err(format!("unexpected left brace {}", quote_char(c))),
             '}' => {
                 self.brace_open = false;
-                Kind::RightBrace
+                TokenKind::RightBrace
             }
             _ if is_alpha(c) => {
                 self.take_while(is_alphanumeric);
-                Kind::Identifier
+                TokenKind::Identifier
             }
             _ => return Err(format!("unexpected character inside braces: {}", quote_char(c))),
         };
@@ -296,49 +296,49 @@ impl Lexer<'_> {
     }
 
     /// Lexes a token inside brackets, before the first number or duration.
-    fn in_brackets(&mut self, c: char) -> Step {
-        let empty = std::mem::replace(&mut self.bracket_empty, false);
+    fn lex_in_brackets(&mut self, c: char) -> LexResult {
+        let was_empty = std::mem::replace(&mut self.bracket_empty, false);
         let kind = match c {
             ']' => {
                 self.bracket_open = false;
-                Kind::RightBracket
+                TokenKind::RightBracket
             }
-            ':' if empty => {
+            ':' if was_empty => {
                 self.start = self.pos;
                 return Err("unexpected colon before duration in duration expression".into());
             }
-            ':' if self.got_colon => return Err(format!("unexpected colon {}", quote_char(c))),
+            ':' if self.seen_colon => return Err(format!("unexpected colon {}", quote_char(c))),
             ':' => {
-                self.got_colon = true;
-                Kind::Colon
+                self.seen_colon = true;
+                TokenKind::Colon
             }
             '(' => self.open_paren(),
             ')' => return self.close_paren(),
-            '+' => Kind::Op(BinaryOp::Add),
-            '-' => Kind::Op(BinaryOp::Sub),
-            '*' => Kind::Op(BinaryOp::Mul),
-            '/' => Kind::Op(BinaryOp::Div),
-            '%' => Kind::Op(BinaryOp::Mod),
-            '^' => Kind::Op(BinaryOp::Pow),
-            ',' => Kind::Comma,
+            '+' => TokenKind::Op(BinaryOp::Add),
+            '-' => TokenKind::Op(BinaryOp::Sub),
+            '*' => TokenKind::Op(BinaryOp::Mul),
+            '/' => TokenKind::Op(BinaryOp::Div),
+            '%' => TokenKind::Op(BinaryOp::Mod),
+            '^' => TokenKind::Op(BinaryOp::Pow),
+            ',' => TokenKind::Comma,
             _ if c.is_ascii_digit() || (c == '.' && self.peek_is(|n| n.is_ascii_digit())) => {
                 self.after_value = true;
-                return self.number_or_duration();
+                return self.lex_number_or_duration();
             }
-            _ if is_alpha(c) => return self.duration_word(c),
+            _ if is_alpha(c) => return self.lex_duration_keyword(c),
             _ => return Err(format!("unexpected character in duration expression: {}", quote_char(c))),
         };
         self.emit(kind);
         Ok(())
     }
 
-    fn duration_word(&mut self, first: char) -> Step {
+    fn lex_duration_keyword(&mut self, first: char) -> LexResult {
         self.take_while(is_alpha);
         let word = &self.input[self.start..self.pos];
         let kind = match word.to_ascii_lowercase().as_str() {
-            "step" => Kind::Step,
-            "range" => Kind::Range,
-            "min_of" | "max_of" => Kind::Identifier,
+            "step" => TokenKind::Step,
+            "range" => TokenKind::Range,
+            "min_of" | "max_of" => TokenKind::Identifier,
             _ if self.after_value => {
                 return Err(format!(
                     "unexpected character: {}, expected {}",
@@ -352,20 +352,20 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    fn word(&mut self) -> Step {
+    fn lex_word(&mut self) -> LexResult {
         self.take_while(|c| is_alphanumeric(c) || c == ':');
         let word = &self.input[self.start..self.pos];
-        let kind = match keyword(&word.to_ascii_lowercase()) {
+        let kind = match lookup_keyword(&word.to_ascii_lowercase()) {
             // The `fill` modifiers are keywords only before a parenthesis, so that they remain valid metric
             // names.
-            Some(Kind::Keyword(Keyword::Fill | Keyword::FillLeft | Keyword::FillRight))
+            Some(TokenKind::Keyword(Keyword::Fill | Keyword::FillLeft | Keyword::FillRight))
                 if !self.input[self.pos..].trim_start_matches([' ', '\t', '\n', '\r']).starts_with('(') =>
             {
-                Kind::Identifier
+                TokenKind::Identifier
             }
             Some(kind) => kind,
-            None if word.contains(':') => Kind::MetricIdentifier,
-            None => Kind::Identifier,
+            None if word.contains(':') => TokenKind::MetricIdentifier,
+            None => TokenKind::Identifier,
         };
         self.emit(kind);
         Ok(())
@@ -381,8 +381,8 @@ impl Lexer<'_> {
         self.input[self.pos..].chars().next()
     }
 
-    fn peek_is(&self, wanted: impl FnOnce(char) -> bool) -> bool {
-        self.peek().is_some_and(wanted)
+    fn peek_is(&self, predicate: impl FnOnce(char) -> bool) -> bool {
+        self.peek().is_some_and(predicate)
     }
 
     fn accept(&mut self, set: &str) -> bool {
@@ -393,13 +393,13 @@ impl Lexer<'_> {
         found
     }
 
-    fn take_while(&mut self, wanted: impl Fn(char) -> bool) {
-        while self.peek_is(&wanted) {
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) {
+        while self.peek_is(&predicate) {
             self.next();
         }
     }
 
-    fn emit(&mut self, kind: Kind) {
+    fn emit(&mut self, kind: TokenKind) {
         let pos = Pos { start: self.start as u32, end: self.pos as u32 };
         self.list.push(Token { kind, pos });
     }
@@ -413,46 +413,46 @@ fn is_alphanumeric(c: char) -> bool {
     is_alpha(c) || c.is_ascii_digit()
 }
 
-fn keyword(word: &str) -> Option<Kind> {
+fn lookup_keyword(word: &str) -> Option<TokenKind> {
     use AggregateOp as A;
     use Keyword as K;
     Some(match word {
-        "and" => Kind::Op(BinaryOp::And),
-        "or" => Kind::Op(BinaryOp::Or),
-        "unless" => Kind::Op(BinaryOp::Unless),
-        "atan2" => Kind::Op(BinaryOp::Atan2),
-        "sum" => Kind::Aggregate(A::Sum),
-        "avg" => Kind::Aggregate(A::Avg),
-        "count" => Kind::Aggregate(A::Count),
-        "min" => Kind::Aggregate(A::Min),
-        "max" => Kind::Aggregate(A::Max),
-        "group" => Kind::Aggregate(A::Group),
-        "stddev" => Kind::Aggregate(A::Stddev),
-        "stdvar" => Kind::Aggregate(A::Stdvar),
-        "topk" => Kind::Aggregate(A::Topk),
-        "bottomk" => Kind::Aggregate(A::Bottomk),
-        "count_values" => Kind::Aggregate(A::CountValues),
-        "quantile" => Kind::Aggregate(A::Quantile),
-        "limitk" => Kind::Aggregate(A::Limitk),
-        "limit_ratio" => Kind::Aggregate(A::LimitRatio),
-        "offset" => Kind::Keyword(K::Offset),
-        "anchored" => Kind::Keyword(K::Anchored),
-        "smoothed" => Kind::Keyword(K::Smoothed),
-        "by" => Kind::Keyword(K::By),
-        "without" => Kind::Keyword(K::Without),
-        "on" => Kind::Keyword(K::On),
-        "ignoring" => Kind::Keyword(K::Ignoring),
-        "group_left" => Kind::Keyword(K::GroupLeft),
-        "group_right" => Kind::Keyword(K::GroupRight),
-        "fill" => Kind::Keyword(K::Fill),
-        "fill_left" => Kind::Keyword(K::FillLeft),
-        "fill_right" => Kind::Keyword(K::FillRight),
-        "bool" => Kind::Keyword(K::Bool),
-        "start" => Kind::Start,
-        "end" => Kind::End,
-        "step" => Kind::Step,
-        "range" => Kind::Range,
-        "inf" | "nan" => Kind::Number,
+        "and" => TokenKind::Op(BinaryOp::And),
+        "or" => TokenKind::Op(BinaryOp::Or),
+        "unless" => TokenKind::Op(BinaryOp::Unless),
+        "atan2" => TokenKind::Op(BinaryOp::Atan2),
+        "sum" => TokenKind::Aggregate(A::Sum),
+        "avg" => TokenKind::Aggregate(A::Avg),
+        "count" => TokenKind::Aggregate(A::Count),
+        "min" => TokenKind::Aggregate(A::Min),
+        "max" => TokenKind::Aggregate(A::Max),
+        "group" => TokenKind::Aggregate(A::Group),
+        "stddev" => TokenKind::Aggregate(A::Stddev),
+        "stdvar" => TokenKind::Aggregate(A::Stdvar),
+        "topk" => TokenKind::Aggregate(A::Topk),
+        "bottomk" => TokenKind::Aggregate(A::Bottomk),
+        "count_values" => TokenKind::Aggregate(A::CountValues),
+        "quantile" => TokenKind::Aggregate(A::Quantile),
+        "limitk" => TokenKind::Aggregate(A::Limitk),
+        "limit_ratio" => TokenKind::Aggregate(A::LimitRatio),
+        "offset" => TokenKind::Keyword(K::Offset),
+        "anchored" => TokenKind::Keyword(K::Anchored),
+        "smoothed" => TokenKind::Keyword(K::Smoothed),
+        "by" => TokenKind::Keyword(K::By),
+        "without" => TokenKind::Keyword(K::Without),
+        "on" => TokenKind::Keyword(K::On),
+        "ignoring" => TokenKind::Keyword(K::Ignoring),
+        "group_left" => TokenKind::Keyword(K::GroupLeft),
+        "group_right" => TokenKind::Keyword(K::GroupRight),
+        "fill" => TokenKind::Keyword(K::Fill),
+        "fill_left" => TokenKind::Keyword(K::FillLeft),
+        "fill_right" => TokenKind::Keyword(K::FillRight),
+        "bool" => TokenKind::Keyword(K::Bool),
+        "start" => TokenKind::Start,
+        "end" => TokenKind::End,
+        "step" => TokenKind::Step,
+        "range" => TokenKind::Range,
+        "inf" | "nan" => TokenKind::Number,
         _ => return None,
     })
 }

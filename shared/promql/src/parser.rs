@@ -14,7 +14,7 @@ mod typecheck;
 pub use error::ParseError;
 
 use crate::ast::{Expr, ExprKind, Pos};
-use crate::lexer::{self, Kind, Token, Tokens};
+use crate::lexer::{self, Token, TokenKind, TokenList};
 use tricord_model::{Matcher, with_regex_budget};
 
 /// Maximum length of a query, in bytes.
@@ -58,25 +58,29 @@ impl Default for ParserOptions {
 /// # Errors
 /// Returns the [`ParseError`] that Prometheus would report first.
 pub fn parse(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
-    within_budget(input, || read_query(input, options))
+    parse_with_regex_budget(input, || parse_query(input, options))
 }
 
 /// Runs `parse_input` with one memory budget shared by all regexes in the input.
-fn within_budget<T>(input: &str, read: impl FnOnce() -> Result<T, ParseError>) -> Result<T, ParseError> {
-    with_regex_budget(read).map_err(|error| ParseError::new(input, Pos::default(), error.to_string()))?
+fn parse_with_regex_budget<T>(
+    input: &str,
+    parse_input: impl FnOnce() -> Result<T, ParseError>,
+) -> Result<T, ParseError> {
+    with_regex_budget(parse_input)
+        .map_err(|error| ParseError::new(input, Pos::default(), error.to_string()))?
 }
 
-fn read_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
-    let tokens = tokens(input)?;
+fn parse_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
+    let tokens = tokenize_checked(input)?;
     let mut parser = Parser::new(input, &tokens, options);
-    if parser.peek() == Kind::Eof {
+    if parser.peek() == TokenKind::Eof {
         return Err(parser.error(Pos::default(), "no expression found in input"));
     }
-    let mut expr = parser.expr()?;
-    if parser.peek() != Kind::Eof {
-        return Err(parser.unexpected_here());
+    let mut expr = parser.parse_expr()?;
+    if parser.peek() != TokenKind::Eof {
+        return Err(parser.unexpected_in_context());
     }
-    parser.refuse_invalid_strings()?;
+    parser.check_strings_are_utf8()?;
     typecheck::check(input, &mut expr)?;
     Ok(expr)
 }
@@ -87,25 +91,25 @@ fn read_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> 
 /// # Errors
 /// Returns the first [`ParseError`].
 pub fn parse_selector(input: &str) -> Result<Vec<Matcher>, ParseError> {
-    within_budget(input, || read_selector(input))
+    parse_with_regex_budget(input, || parse_selector_matchers(input))
 }
 
-fn read_selector(input: &str) -> Result<Vec<Matcher>, ParseError> {
-    let tokens = tokens(input)?;
+fn parse_selector_matchers(input: &str) -> Result<Vec<Matcher>, ParseError> {
+    let tokens = tokenize_checked(input)?;
     let options = ParserOptions::default();
     let mut parser = Parser::new(input, &tokens, &options);
-    let expr = parser.vector_selector()?;
-    if parser.peek() != Kind::Eof {
-        return Err(parser.unexpected_here());
+    let expr = parser.parse_vector_selector()?;
+    if parser.peek() != TokenKind::Eof {
+        return Err(parser.unexpected_in_context());
     }
-    parser.refuse_invalid_strings()?;
+    parser.check_strings_are_utf8()?;
     match expr.kind {
         ExprKind::VectorSelector(selector) => Ok(selector.matchers),
         _ => Ok(Vec::new()),
     }
 }
 
-fn tokens(input: &str) -> Result<Tokens, ParseError> {
+fn tokenize_checked(input: &str) -> Result<TokenList, ParseError> {
     if input.len() > MAX_QUERY_BYTES {
         let message = format!("query of {} bytes is longer than {MAX_QUERY_BYTES} bytes", input.len());
         return Err(ParseError::new(input, Pos::default(), message));
@@ -114,87 +118,91 @@ fn tokens(input: &str) -> Result<Tokens, ParseError> {
 }
 
 /// The two variable parts of the message "unexpected ... in CONTEXT, expected ALTERNATIVES".
-type Context = (&'static str, &'static str);
+type ErrorContext = (&'static str, &'static str);
 
 struct Parser<'a> {
     input: &'a str,
-    tokens: &'a Tokens,
-    at: usize,
+    tokens: &'a TokenList,
+    token_index: usize,
     options: &'a ParserOptions,
     /// The current recursion depth.
     nesting: usize,
     /// The height of the most recently parsed subtree.
     height: usize,
     /// End offset of the last consumed token that can end an expression.
-    last_closing: u32,
-    context: Context,
-    regexes: usize,
+    last_closing_end: u32,
+    context: ErrorContext,
+    regex_count: usize,
     /// Number of operators in the current duration expression.
-    duration_operators: usize,
+    duration_operator_count: usize,
     /// String literals whose escapes produce invalid UTF-8, each with its position and its quoted form for
     /// the error message.
     invalid_strings: Vec<(Pos, String)>,
 }
 
-type Parsed<T> = Result<T, ParseError>;
+type ParseResult<T> = Result<T, ParseError>;
 
 impl<'a> Parser<'a> {
-    fn new(input: &'a str, tokens: &'a Tokens, options: &'a ParserOptions) -> Self {
+    fn new(input: &'a str, tokens: &'a TokenList, options: &'a ParserOptions) -> Self {
         Self {
             input,
             tokens,
-            at: 0,
+            token_index: 0,
             options,
             nesting: 0,
             height: 0,
-            last_closing: 0,
+            last_closing_end: 0,
             context: ("", ""),
-            regexes: 0,
-            duration_operators: 0,
+            regex_count: 0,
+            duration_operator_count: 0,
             invalid_strings: Vec::new(),
         }
     }
 
     fn token(&self) -> Token {
-        self.ahead(0)
+        self.lookahead(0)
     }
 
     /// Returns the token `distance` positions after the current token. Past the end, returns the last token.
-    fn ahead(&self, by: usize) -> Token {
-        let end = Token { kind: Kind::Eof, pos: Pos::default() };
+    fn lookahead(&self, distance: usize) -> Token {
+        let end = Token { kind: TokenKind::Eof, pos: Pos::default() };
         let list = &self.tokens.list;
-        list.get(self.at + by).or(list.last()).copied().unwrap_or(end)
+        list.get(self.token_index + distance).or(list.last()).copied().unwrap_or(end)
     }
 
-    fn peek(&self) -> Kind {
+    fn peek(&self) -> TokenKind {
         self.token().kind
     }
 
-    fn peek_second(&self) -> Kind {
-        self.ahead(1).kind
+    fn peek_second(&self) -> TokenKind {
+        self.lookahead(1).kind
     }
 
     fn bump(&mut self) -> Token {
         let token = self.token();
-        if !matches!(token.kind, Kind::Eof | Kind::Error) {
-            self.at += 1;
+        if !matches!(token.kind, TokenKind::Eof | TokenKind::Error) {
+            self.token_index += 1;
         }
         if matches!(
             token.kind,
-            Kind::RightBrace | Kind::RightParen | Kind::RightBracket | Kind::Duration | Kind::Number
+            TokenKind::RightBrace
+                | TokenKind::RightParen
+                | TokenKind::RightBracket
+                | TokenKind::Duration
+                | TokenKind::Number
         ) {
-            self.last_closing = token.pos.end;
+            self.last_closing_end = token.pos.end;
         }
         token
     }
 
-    fn eat(&mut self, kind: Kind) -> Option<Token> {
+    fn eat(&mut self, kind: TokenKind) -> Option<Token> {
         (self.peek() == kind).then(|| self.bump())
     }
 
     /// Consumes a token of type `kind`, or reports the current token as unexpected.
-    fn expect(&mut self, kind: Kind) -> Parsed<Token> {
-        self.eat(kind).ok_or_else(|| self.unexpected_here())
+    fn expect(&mut self, kind: TokenKind) -> ParseResult<Token> {
+        self.eat(kind).ok_or_else(|| self.unexpected_in_context())
     }
 
     fn text(&self, pos: Pos) -> &'a str {
@@ -205,18 +213,18 @@ impl<'a> Parser<'a> {
         ParseError::new(self.input, pos, message.into())
     }
 
-    fn unexpected_here(&self) -> ParseError {
+    fn unexpected_in_context(&self) -> ParseError {
         let (context, expected) = self.context;
-        self.unexpected(context, expected)
+        self.unexpected_token(context, expected)
     }
 
     /// Builds the error for an unexpected current token. A lexer error takes precedence.
-    fn unexpected(&self, context: &str, expected: &str) -> ParseError {
+    fn unexpected_token(&self, context: &str, expected: &str) -> ParseError {
         let token = self.token();
-        if token.kind == Kind::Error {
+        if token.kind == TokenKind::Error {
             return self.error(token.pos, self.tokens.error.clone().unwrap_or_default());
         }
-        let mut message = format!("unexpected {}", error::describe(token.kind, self.text(token.pos)));
+        let mut message = format!("unexpected {}", error::describe_token(token.kind, self.text(token.pos)));
         if !context.is_empty() {
             message.push_str(" in ");
             message.push_str(context);
@@ -229,7 +237,11 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs a grammar rule with `context` as the context of its error messages.
-    fn within<T>(&mut self, context: Context, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn with_context<T>(
+        &mut self,
+        context: ErrorContext,
+        rule: impl FnOnce(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<T> {
         let outer = std::mem::replace(&mut self.context, context);
         let result = rule(self);
         self.context = outer;
@@ -237,7 +249,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs a grammar rule one recursion level deeper, and enforces [`MAX_NESTING`].
-    fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.nesting >= MAX_NESTING {
             let message =
                 format!("expression is nested too deeply, at most {MAX_NESTING} levels are allowed");
@@ -250,7 +262,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Records a new node whose tallest child has the given `height`, and enforces [`MAX_DEPTH`].
-    fn grow(&mut self, height: usize, pos: Pos) -> Parsed<()> {
+    fn record_height(&mut self, height: usize, pos: Pos) -> ParseResult<()> {
         if height >= MAX_DEPTH {
             let message = format!("expression has too many levels, at most {MAX_DEPTH} are allowed");
             return Err(self.error(pos, message));
@@ -259,7 +271,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn refuse_invalid_strings(&self) -> Parsed<()> {
+    fn check_strings_are_utf8(&self) -> ParseResult<()> {
         match self.invalid_strings.first() {
             Some((pos, text)) => Err(self.error(*pos, format!("invalid UTF-8 in string {text}"))),
             None => Ok(()),
@@ -267,7 +279,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn merge(a: Pos, b: Pos) -> Pos {
+fn join_positions(a: Pos, b: Pos) -> Pos {
     Pos { start: a.start, end: b.end }
 }
 

@@ -1,12 +1,12 @@
 //! The interface through which the evaluator reads samples.
 
-use tricord_model::{Labels, Matcher, Points};
+use tricord_model::{Labels, Matcher, SeriesPoints};
 
 pub use crate::histogram::{set_reset_hints, stored_reset_hint};
 
 /// A request for raw samples.
 #[derive(Clone, Debug)]
-pub struct Selection<'a> {
+pub struct SelectRequest<'a> {
     /// A series must satisfy all of these matchers.
     pub matchers: &'a [Matcher],
     /// Start of the time range, in milliseconds. It is exclusive, because PromQL ranges are left-open.
@@ -45,9 +45,9 @@ pub trait Storage {
     ///
     /// # Errors
     /// Returns a [`StorageError`] if a limit is exceeded, the query is canceled or the read fails.
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError>;
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError>;
 
     /// Lets the implementation pause this query in favor of others. The evaluator calls it frequently between
     /// series, while it holds nothing that other queries wait for.
-    fn between(&self) {}
+    fn yield_point(&self) {}
 }

@@ -1,7 +1,7 @@
 //! Formats numbers and strings as Prometheus does.
 
 /// Returns `text` in double quotes, with Go's escape sequences.
-pub(crate) fn quoted(text: &str) -> String {
+pub(crate) fn quote_string(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
     for c in text.chars() {
@@ -23,7 +23,7 @@ pub(crate) fn quoted(text: &str) -> String {
     out
 }
 
-fn special(value: f64) -> Option<&'static str> {
+fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_nan() {
         return Some("NaN");
     }
@@ -32,14 +32,14 @@ fn special(value: f64) -> Option<&'static str> {
 
 /// Formats `value` without an exponent, with the fewest digits that round-trip, like Go's `'f'` format.
 pub(crate) fn float_f(value: f64) -> String {
-    special(value).map_or_else(|| format!("{value}"), str::to_owned)
+    non_finite_name(value).map_or_else(|| format!("{value}"), str::to_owned)
 }
 
 /// Formats `value` like Go's `%g`: the fewest digits that round-trip, with an exponent below 1e-04 and at or
 /// above 1e+06.
 #[must_use]
 pub fn float_g(value: f64) -> String {
-    if let Some(text) = special(value) {
+    if let Some(text) = non_finite_name(value) {
         return text.to_owned();
     }
     let scientific = format!("{value:e}");
@@ -55,7 +55,7 @@ fn with_exponent(mantissa: &str, exponent: i32) -> String {
 
 /// Formats `value` with two significant digits, like Go's `%.2g`.
 pub(crate) fn float_g2(value: f64) -> String {
-    if let Some(text) = special(value) {
+    if let Some(text) = non_finite_name(value) {
         return text.to_owned();
     }
     let scientific = format!("{value:.1e}");
@@ -63,8 +63,8 @@ pub(crate) fn float_g2(value: f64) -> String {
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let mantissa = mantissa.strip_suffix(".0").unwrap_or(mantissa);
     if (-4..2).contains(&exponent) {
-        let places = usize::try_from(1 - exponent).unwrap_or(0);
-        let text = format!("{value:.places$}");
+        let decimals = usize::try_from(1 - exponent).unwrap_or(0);
+        let text = format!("{value:.decimals$}");
         return if text.contains('.') {
             text.trim_end_matches('0').trim_end_matches('.').to_owned()
         } else {
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_take_the_forms_of_go() {
+    fn formats_floats_like_go() {
         let cases = [
             (1.0, "1"),
             (0.1, "0.1"),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_escaped() {
-        assert_eq!(quoted("a\"b\\\n\u{1}ü"), "\"a\\\"b\\\\\\n\\x01ü\"");
+    fn escapes_quoted_strings() {
+        assert_eq!(quote_string("a\"b\\\n\u{1}ü"), "\"a\\\"b\\\\\\n\\x01ü\"");
     }
 }

@@ -11,7 +11,7 @@ use tricord_series::step_count;
 /// Unlike [`tricord_series::StepGrid`], it is serialized in fragments, so its field names and unit are a wire
 /// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-pub struct Grid {
+pub struct EvalGrid {
     /// First evaluation time, in milliseconds since the Unix epoch.
     pub start_ms: i64,
     /// Inclusive upper bound of the evaluation times, in milliseconds.
@@ -21,7 +21,7 @@ pub struct Grid {
     pub step_ms: i64,
 }
 
-impl Grid {
+impl EvalGrid {
     /// Creates a grid with a single evaluation time.
     #[must_use]
     pub fn instant(t_ms: i64) -> Self {
@@ -55,7 +55,7 @@ pub fn is_absent(value: f64) -> bool {
 
 /// The values of one series at every step of a grid.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Column {
+pub struct SeriesColumn {
     /// The series' labels.
     pub labels: Labels,
     /// Whether delayed name removal drops `__name__` at the end of the query.
@@ -67,7 +67,7 @@ pub struct Column {
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
 }
 
-impl Column {
+impl SeriesColumn {
     /// Returns whether no step has a value.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -80,8 +80,11 @@ impl Column {
         if self.histograms.is_empty() {
             return None;
         }
-        let found = self.histograms.binary_search_by_key(&step, |(at, _)| *at as usize).ok()?;
-        Some(&self.histograms[found].1)
+        let index = self
+            .histograms
+            .binary_search_by_key(&step, |(histogram_step, _)| *histogram_step as usize)
+            .ok()?;
+        Some(&self.histograms[index].1)
     }
 }
 
@@ -93,11 +96,11 @@ pub enum QueryValue {
     /// A string.
     String(String),
     /// One column per series.
-    Vector(Vec<Column>),
+    Vector(Vec<SeriesColumn>),
     /// Series with explicit timestamps. This is the result of a range selector or subquery at the root of an
     /// instant query. It is also used for `count_values` at the root of a range query if the columns would be
     /// mostly empty.
-    Matrix(Vec<(Labels, tricord_model::Points)>),
+    Matrix(Vec<(Labels, tricord_model::SeriesPoints)>),
 }
 
 /// The warnings and infos that accompany a successful result, worded as in Prometheus.
@@ -120,10 +123,10 @@ impl Annotations {
     /// were omitted.
     #[must_use]
     pub fn limited(self, max: usize) -> Self {
-        let limit = |texts: std::collections::BTreeSet<String>, kind: &str| {
-            let more = texts.len().saturating_sub(max);
-            let rest = (more > 0).then(|| format!("{more} more {kind} annotations omitted"));
-            texts.into_iter().take(max).chain(rest).collect()
+        let limit = |messages: std::collections::BTreeSet<String>, kind: &str| {
+            let omitted = messages.len().saturating_sub(max);
+            let summary = (omitted > 0).then(|| format!("{omitted} more {kind} annotations omitted"));
+            messages.into_iter().take(max).chain(summary).collect()
         };
         Self { warnings: limit(self.warnings, "warning"), infos: limit(self.infos, "info") }
     }
@@ -145,13 +148,13 @@ pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let lower = (rank.floor() as usize).min(last);
     let weight = rank - rank.floor();
     // Only two adjacent ranks are needed, so a full sort is unnecessary.
-    let (_, below, above) = values.select_nth_unstable_by(lower, by_value);
+    let (_, below, above) = values.select_nth_unstable_by(lower, compare_nan_first);
     let below = *below;
-    let above = above.iter().copied().min_by(by_value).unwrap_or(below);
+    let above = above.iter().copied().min_by(compare_nan_first).unwrap_or(below);
     below * (1.0 - weight) + above * weight
 }
 
-fn by_value(a: &f64, b: &f64) -> Ordering {
+fn compare_nan_first(a: &f64, b: &f64) -> Ordering {
     match (a.is_nan(), b.is_nan()) {
         (false, false) => a.total_cmp(b),
         (a, b) => b.cmp(&a),
@@ -181,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quantile_interpolates_and_sorts_nan_first() {
+    fn quantile_interpolates_and_sorts_nan_first() {
         assert_eq!(quantile(0.5, &mut [3.0, 1.0, 2.0, f64::NAN]), 1.5);
         assert_eq!((quantile(0.0, &mut [3.0, 1.0]), quantile(1.0, &mut [3.0, 1.0])), (1.0, 3.0));
         assert!(quantile(0.1, &mut [3.0, 1.0, f64::NAN]).is_nan());

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{FloatHistogram, Labels};
 
-use crate::value::Column;
+use crate::value::SeriesColumn;
 
-impl Column {
+impl SeriesColumn {
     /// Appends the column to `out`. Floats keep their exact bit patterns.
     pub fn encode(&self, out: &mut Writer<'_>) {
         self.labels.encode(out);
@@ -21,7 +21,7 @@ impl Column {
         }
     }
 
-    /// Decodes the output of [`Column::encode`].
+    /// Decodes the output of [`SeriesColumn::encode`].
     ///
     /// # Errors
     /// Returns a [`CodecError`] if the input is truncated, a histogram is malformed, or histogram steps are
@@ -53,8 +53,8 @@ mod tests {
     use crate::value::ABSENT;
 
     #[test]
-    fn a_column_round_trips() {
-        let column = Column {
+    fn column_round_trips() {
+        let column = SeriesColumn {
             labels: Labels::from_pairs([("a", "b")]),
             drop_name: true,
             floats: vec![1.5, ABSENT, -0.0],
@@ -62,10 +62,11 @@ mod tests {
         };
         let mut bytes = Vec::new();
         column.encode(&mut Writer::new(&mut bytes));
-        let back = Column::decode(&mut Reader::new(&bytes)).unwrap();
-        let bits = |column: &Column| column.floats.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
+        let decoded = SeriesColumn::decode(&mut Reader::new(&bytes)).unwrap();
+        let bits =
+            |column: &SeriesColumn| column.floats.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
         assert_eq!(
-            (bits(&back), &back.labels, &back.histograms),
+            (bits(&decoded), &decoded.labels, &decoded.histograms),
             (bits(&column), &column.labels, &column.histograms)
         );
     }

@@ -12,8 +12,12 @@ impl Expr {
             ExprKind::String(_) => ValueType::String,
             ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => inner.value_type(),
             ExprKind::Binary(binary) => {
-                let scalar = |side: &Expr| side.value_type() == ValueType::Scalar;
-                if scalar(&binary.lhs) && scalar(&binary.rhs) { ValueType::Scalar } else { ValueType::Vector }
+                let is_scalar = |side: &Expr| side.value_type() == ValueType::Scalar;
+                if is_scalar(&binary.lhs) && is_scalar(&binary.rhs) {
+                    ValueType::Scalar
+                } else {
+                    ValueType::Vector
+                }
             }
             ExprKind::Aggregate(_) | ExprKind::VectorSelector(_) => ValueType::Vector,
             ExprKind::Call(call) => call.func.signature().returns,
@@ -70,36 +74,37 @@ impl Expr {
     /// Replaces each node's position with its post-order index, starting at 0, and returns the number of
     /// nodes. Unlike positions, these numbers are the same after printing and reparsing the expression.
     pub fn number_nodes(&mut self) -> u32 {
-        fn number(expr: &mut Expr, next: u32) -> u32 {
-            let mine = expr.children_mut().into_iter().fold(next, |next, child| number(child, next));
-            expr.pos = Pos { start: mine, end: mine };
-            mine + 1
+        fn assign_numbers(expr: &mut Expr, next: u32) -> u32 {
+            let node_number =
+                expr.children_mut().into_iter().fold(next, |next, child| assign_numbers(child, next));
+            expr.pos = Pos { start: node_number, end: node_number };
+            node_number + 1
         }
-        number(self, 0)
+        assign_numbers(self, 0)
     }
 
     /// Returns the positions of all nodes, indexed by the numbers that [`Self::number_nodes`] assigns.
     #[must_use]
     pub fn places(&self) -> Vec<Pos> {
-        fn collect(expr: &Expr, places: &mut Vec<Pos>) {
-            expr.children().into_iter().for_each(|child| collect(child, places));
-            places.push(expr.pos);
+        fn collect(expr: &Expr, positions: &mut Vec<Pos>) {
+            expr.children().into_iter().for_each(|child| collect(child, positions));
+            positions.push(expr.pos);
         }
-        let mut places = Vec::new();
-        collect(self, &mut places);
-        places
+        let mut positions = Vec::new();
+        collect(self, &mut positions);
+        positions
     }
 
     /// Returns all selectors in query order, including those inside range selectors.
     #[must_use]
     pub fn selectors(&self) -> Vec<&VectorSelector> {
-        let mut found = Vec::new();
+        let mut selectors = Vec::new();
         self.walk(&mut |expr| match &expr.kind {
-            ExprKind::VectorSelector(selector) => found.push(selector),
-            ExprKind::MatrixSelector(matrix) => found.push(&matrix.selector),
+            ExprKind::VectorSelector(selector) => selectors.push(selector),
+            ExprKind::MatrixSelector(matrix) => selectors.push(&matrix.selector),
             _ => {}
         });
-        found
+        selectors
     }
 
     /// Returns the expression without its enclosing parentheses.
@@ -159,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn fixed_selectors_do_not_change_between_steps() {
+    fn detects_step_invariant_expressions() {
         check_invariant("sum(rate(m[5m] @ 10)) + 2", true);
         check_invariant("m @ start() + m", false);
         check_invariant("sum_over_time(m[1h:1m] @ end())", true);
@@ -169,21 +174,21 @@ mod tests {
     }
 
     #[test]
-    fn numbers_lead_back_to_positions() {
+    fn node_numbers_map_to_positions() {
         let query = "sum by (a) ( rate(m [5m]) ) / -topk(3,n)";
         let expr = parse(query, &Default::default()).unwrap();
         let mut printed = parse(&expr.to_string(), &Default::default()).unwrap();
-        let places = expr.places();
-        assert_eq!(printed.number_nodes() as usize, places.len());
-        let mut compared = Vec::new();
-        printed.walk(&mut |node| compared.push(places[node.pos.start as usize]));
+        let positions = expr.places();
+        assert_eq!(printed.number_nodes() as usize, positions.len());
+        let mut actual = Vec::new();
+        printed.walk(&mut |node| actual.push(positions[node.pos.start as usize]));
         let mut expected = Vec::new();
         expr.walk(&mut |node| expected.push(node.pos));
-        assert_eq!(compared, expected);
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn selectors_are_found_in_order() {
+    fn lists_selectors_in_query_order() {
         let expr =
             parse("topk(scalar(a), b) / rate(c[5m]) > max_over_time(d[1h:1m])", &Default::default()).unwrap();
         let names: Vec<_> = expr.selectors().iter().map(|selector| selector.name.clone()).collect();

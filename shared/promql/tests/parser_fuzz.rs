@@ -8,7 +8,7 @@
     clippy::unwrap_used,
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a test, with figures for its reader"
+    reason = "a panic fails the test, and the test prints statistics"
 )]
 
 use std::cell::Cell;
@@ -22,7 +22,7 @@ use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
 
 /// Number of inputs if `FUZZ_TEXTS` is not set.
-const TEXTS: u64 = 60_000;
+const DEFAULT_INPUT_COUNT: u64 = 60_000;
 
 /// The seed queries. Together they cover every grammar rule.
 const CORPUS: &[&str] = &[
@@ -77,7 +77,7 @@ const CORPUS: &[&str] = &[
 ];
 
 /// Tokens and partial tokens that mutations insert.
-const PIECES: &[&str] = &[
+const TOKENS: &[&str] = &[
     "(",
     ")",
     "[",
@@ -169,53 +169,53 @@ impl QueryMutator {
         Self(SmallRng::seed_from_u64(seed))
     }
 
-    fn below(&mut self, end: usize) -> usize {
+    fn random_index(&mut self, end: usize) -> usize {
         self.0.random_range(0..end)
     }
 
     fn pick(&mut self, list: &[&'static str]) -> &'static str {
-        list[self.below(list.len())]
+        list[self.random_index(list.len())]
     }
 
     /// Returns a random character boundary in `text`.
-    fn place(&mut self, text: &str) -> usize {
-        let mut at = self.below(text.len() + 1);
-        while !text.is_char_boundary(at) {
-            at -= 1;
+    fn random_offset(&mut self, text: &str) -> usize {
+        let mut offset = self.random_index(text.len() + 1);
+        while !text.is_char_boundary(offset) {
+            offset -= 1;
         }
-        at
+        offset
     }
 
-    fn span(&mut self, text: &str) -> std::ops::Range<usize> {
-        let (a, b) = (self.place(text), self.place(text));
+    fn random_span(&mut self, text: &str) -> std::ops::Range<usize> {
+        let (a, b) = (self.random_offset(text), self.random_offset(text));
         a.min(b)..a.max(b).min(a.min(b) + 24).max(a.min(b))
     }
 
     /// Applies one to four mutations to a query from the corpus.
-    fn text(&mut self) -> String {
+    fn next_input(&mut self) -> String {
         let mut text = self.pick(CORPUS).to_owned();
-        for _ in 0..=self.below(4) {
-            let span = self.span(&text);
+        for _ in 0..=self.random_index(4) {
+            let span = self.random_span(&text);
             let span = if text.is_char_boundary(span.end) { span } else { span.start..span.start };
-            match self.below(7) {
+            match self.random_index(7) {
                 0 => text.replace_range(span, ""),
-                1 => text.insert_str(span.start, self.pick(PIECES)),
+                1 => text.insert_str(span.start, self.pick(TOKENS)),
                 2 => {
                     let doubled = text[span.clone()].to_owned();
                     text.insert_str(span.start, &doubled);
                 }
-                3 => text.replace_range(span, self.pick(PIECES)),
+                3 => text.replace_range(span, self.pick(TOKENS)),
                 4 => {
-                    let other = self.pick(CORPUS);
-                    let from = self.place(other);
-                    text.replace_range(span.start.., &other[from..]);
+                    let donor = self.pick(CORPUS);
+                    let from = self.random_offset(donor);
+                    text.replace_range(span.start.., &donor[from..]);
                 }
                 5 => text = format!("{}({text})", self.pick(&["sum", "rate", "abs", "", "-", "scalar"])),
                 _ => {
                     let mut bytes = std::mem::take(&mut text).into_bytes();
                     if !bytes.is_empty() {
-                        let at = self.below(bytes.len());
-                        bytes[at] = self.0.random();
+                        let offset = self.random_index(bytes.len());
+                        bytes[offset] = self.0.random();
                     }
                     text = String::from_utf8_lossy(&bytes).into_owned();
                 }
@@ -225,16 +225,16 @@ impl QueryMutator {
     }
 }
 
-fn setting(name: &str, otherwise: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     let text = std::env::var(name).unwrap_or_default();
     if text.is_empty() {
-        otherwise
+        default
     } else {
-        text.parse().unwrap_or_else(|_| panic!("{name}={text}: a number is wanted"))
+        text.parse().unwrap_or_else(|_| panic!("{name}={text}: expected a number"))
     }
 }
 
-fn options(bits: u64) -> ParserOptions {
+fn options_from_bits(bits: u64) -> ParserOptions {
     ParserOptions {
         experimental_functions: bits & 1 == 0,
         duration_expressions: bits & 2 == 0,
@@ -244,24 +244,30 @@ fn options(bits: u64) -> ParserOptions {
 }
 
 /// Asserts the invariants that apply to every input, and returns whether `text` is a valid query.
-fn check(text: &str) -> bool {
+fn check_invariants(text: &str) -> bool {
     let _ = parse_selector(text);
     match parse(text, &ParserOptions::default()) {
         Ok(expr) => {
             for printed in [expr.to_string(), pretty(&expr)] {
-                let again = parse(&printed, &ParserOptions::default());
-                assert_eq!(again.as_ref(), Ok(&expr), "{text:?} is printed as {printed:?}");
+                let reparsed = parse(&printed, &ParserOptions::default());
+                assert_eq!(reparsed.as_ref(), Ok(&expr), "{text:?} is printed as {printed:?}");
             }
-            expr.walk(&mut |part| {
-                let (start, end) = (part.pos.start as usize, part.pos.end as usize);
-                assert!(start <= end && text.get(start..end).is_some(), "{text:?}: place {start}..{end}");
+            expr.walk(&mut |node| {
+                let (start, end) = (node.pos.start as usize, node.pos.end as usize);
+                assert!(
+                    start <= end && text.get(start..end).is_some(),
+                    "{text:?}: invalid position {start}..{end}"
+                );
             });
             assert!(to_json(&expr).is_object(), "{text:?}");
             true
         }
         Err(error) => {
             let (start, end) = (error.pos.start as usize, error.pos.end as usize);
-            assert!(start <= end && end <= text.len(), "{text:?}: place {start}..{end} of {error}");
+            assert!(
+                start <= end && end <= text.len(),
+                "{text:?}: invalid position {start}..{end} for {error}"
+            );
             assert!(!error.message.is_empty(), "{text:?}");
             if let Some((line, column)) = error.place {
                 assert!(line as usize <= text.matches('\n').count() + 1 && column >= 1, "{text:?}: {error}");
@@ -272,81 +278,81 @@ fn check(text: &str) -> bool {
 }
 
 #[test]
-fn texts_made_by_chance_are_read_or_refused() {
-    let (seed, texts) = (setting("FUZZ_SEED", 1), setting("FUZZ_TEXTS", TEXTS));
+fn mutated_queries_round_trip_or_fail_cleanly() {
+    let (seed, input_count) = (env_number("FUZZ_SEED", 1), env_number("FUZZ_TEXTS", DEFAULT_INPUT_COUNT));
     let mut mutator = QueryMutator::new(seed);
-    let mut read = 0;
-    for _ in 0..texts {
-        let text = mutator.text();
-        read += u64::from(check(&text));
+    let mut valid_count = 0;
+    for _ in 0..input_count {
+        let text = mutator.next_input();
+        valid_count += u64::from(check_invariants(&text));
         // With features disabled, only check that the parser does not panic.
-        let _ = parse(&text, &options(mutator.0.random()));
+        let _ = parse(&text, &options_from_bits(mutator.0.random()));
     }
-    println!("seed {seed}: {texts} texts, {read} of them queries");
-    assert!(read > texts / 20, "too few texts are queries: the corpus is off");
+    println!("seed {seed}: {input_count} inputs, {valid_count} valid queries");
+    assert!(valid_count > input_count / 20, "too few inputs are valid queries; check the corpus");
 }
 
 #[test]
-fn the_corpus_is_read() {
+fn corpus_parses() {
     for text in CORPUS {
         assert!(parse(text, &ParserOptions::default()).is_ok(), "{text}");
-        check(text);
+        check_invariants(text);
     }
 }
 
 /// The outcome of parsing one input with both parsers. The last two variants fail the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Agreement {
-    BothRefuse,
-    OnlyOurs,
-    Same,
+enum ParserAgreement {
+    BothReject,
+    OnlyTricordAccepts,
+    SameTree,
     /// The trees only differ in ways that are known.
-    Alike,
+    KnownDifference,
     /// Only the reference parser accepts the input, for a reason listed in `KNOWN_LENIENCIES`.
-    Lenient,
-    OnlyTheirs,
-    AnotherTree,
+    KnownLeniency,
+    OnlyReferenceAccepts,
+    DifferentTree,
 }
 
 /// Inputs that the reference parser accepts and Tricord deliberately rejects. Each entry has a substring of
 /// Tricord's error message, a substring that the input must contain, and the reason.
-const LENIENT: [(&str, &str, &str); 15] = [
-    ("unary expression only allowed on expressions of type", "", "a sign before a text"),
+const KNOWN_LENIENCIES: [(&str, &str, &str); 15] = [
+    ("unary expression only allowed on expressions of type", "", "a unary operator applied to a string"),
     ("expected label selectors only", "info", "`info(x, name{…})`"),
-    ("unexpected character: '\\f'", "\u{c}", "form feeds are no blanks"),
-    ("unexpected character inside braces: '\\f'", "\u{c}", "form feeds are no blanks"),
-    ("value out of range", "", "1e999 is no infinity"),
-    ("timestamp out of bounds for @ modifier", "@", "beyond 64 bits of milliseconds"),
-    ("duration out of range", "", "beyond 63 bits of nanoseconds"),
-    ("duration must be greater than 0", "[", "a range or a step of nothing"),
+    ("unexpected character: '\\f'", "\u{c}", "a form feed is not whitespace"),
+    ("unexpected character inside braces: '\\f'", "\u{c}", "a form feed is not whitespace"),
+    ("value out of range", "", "1e999 does not round to infinity"),
+    ("timestamp out of bounds for @ modifier", "@", "overflows 64-bit milliseconds"),
+    ("duration out of range", "", "overflows signed 64-bit nanoseconds"),
+    ("duration must be greater than 0", "[", "a zero range or step"),
     (
         "filling in missing series only allowed between instant vectors",
         "fill",
-        "a scalar has no missing series: Prometheus checks it with the matching labels",
+        "a scalar has no missing series; Prometheus checks this together with the matching labels",
     ),
     (
         "filling in missing series not allowed for set operators",
         "fill",
-        "`and`, `or` and `unless` fill nothing",
+        "`and`, `or` and `unless` do not support fill",
     ),
-    ("error parsing regexp: invalid nested repetition operator", "~", "`a**` is no expression of RE2"),
-    ("error parsing regexp: invalid character class range", "~", "`[x--]` is no expression of RE2"),
+    ("error parsing regexp: invalid nested repetition operator", "~", "`a**` is invalid in RE2"),
+    ("error parsing regexp: invalid character class range", "~", "`[x--]` is invalid in RE2"),
     ("expected type scalar in aggregation parameter", "limit", "`limitk(x, y)` and `limit_ratio(x, y)`"),
     ("invalid label name for grouping: \"\"", "\"", "a label with an empty name"),
     (
         "invalid UTF-8 in string",
         "\\",
-        "our own bound: no label has such a value, and no text of an answer may",
+        "specific to Tricord: label values and response strings must be valid UTF-8",
     ),
 ];
 
 /// Returns the reference parser's tree, or `None` if it rejects the input or panics. It panics on very long
 /// durations.
-fn theirs(text: &str) -> Option<promql_parser::parser::Expr> {
+fn parse_with_reference(text: &str) -> Option<promql_parser::parser::Expr> {
     MAY_PANIC.set(true);
-    let read = std::panic::catch_unwind(|| promql_parser::parser::parse(text).ok()).ok().flatten();
+    let reference = std::panic::catch_unwind(|| promql_parser::parser::parse(text).ok()).ok().flatten();
     MAY_PANIC.set(false);
-    read
+    reference
 }
 
 thread_local! {
@@ -354,32 +360,40 @@ thread_local! {
     static MAY_PANIC: Cell<bool> = const { Cell::new(false) };
 }
 
-fn hide_their_panics() {
-    let shown = std::panic::take_hook();
+fn silence_reference_panics() {
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         if !MAY_PANIC.get() {
-            shown(info);
+            previous_hook(info);
         }
     }));
 }
 
-fn agreement(text: &str) -> Agreement {
-    match (parse(text, &ParserOptions::default()), theirs(text)) {
-        (Err(_), None) => Agreement::BothRefuse,
-        (Ok(_), None) => Agreement::OnlyOurs,
+fn compare_parsers(text: &str) -> ParserAgreement {
+    match (parse(text, &ParserOptions::default()), parse_with_reference(text)) {
+        (Err(_), None) => ParserAgreement::BothReject,
+        (Ok(_), None) => ParserAgreement::OnlyTricordAccepts,
         (Err(error), Some(_)) => {
             let lower = text.to_ascii_lowercase();
-            let known = |(message, part, _): &(&str, &str, &str)| {
-                error.message.contains(message) && lower.contains(part)
+            let is_known = |(message, substring, _): &(&str, &str, &str)| {
+                error.message.contains(message) && lower.contains(substring)
             };
-            if LENIENT.iter().any(known) { Agreement::Lenient } else { Agreement::OnlyTheirs }
+            if KNOWN_LENIENCIES.iter().any(is_known) {
+                ParserAgreement::KnownLeniency
+            } else {
+                ParserAgreement::OnlyReferenceAccepts
+            }
         }
         // The parsers print floats differently, so let the reference parser print both sides of the
         // comparison.
-        (Ok(expr), Some(read)) => match theirs(&expr.to_string()) {
-            Some(printed) if printed.to_string() == read.to_string() => Agreement::Same,
-            Some(printed) if alike(text, &expr, printed.to_string(), read.to_string()) => Agreement::Alike,
-            _ => Agreement::AnotherTree,
+        (Ok(expr), Some(reference)) => match parse_with_reference(&expr.to_string()) {
+            Some(printed) if printed.to_string() == reference.to_string() => ParserAgreement::SameTree,
+            Some(printed)
+                if has_only_known_differences(text, &expr, printed.to_string(), reference.to_string()) =>
+            {
+                ParserAgreement::KnownDifference
+            }
+            _ => ParserAgreement::DifferentTree,
         },
     }
 }
@@ -387,36 +401,44 @@ fn agreement(text: &str) -> Agreement {
 /// Returns whether two strings differ only by the reference parser's known deviations from Prometheus. The
 /// reference parser printed both: `reference` from the original input, and `round_tripped` from Tricord's
 /// printed form.
-fn alike(text: &str, expr: &Expr, mut ours: String, mut read: String) -> bool {
-    let mut drop = |part: &str| {
-        ours = ours.replace(part, "");
-        read = read.replace(part, "");
+fn has_only_known_differences(
+    text: &str,
+    expr: &Expr,
+    mut round_tripped: String,
+    mut reference: String,
+) -> bool {
+    let mut strip = |substring: &str| {
+        round_tripped = round_tripped.replace(substring, "");
+        reference = reference.replace(substring, "");
     };
     // The reference parser prints zero offsets.
-    drop(" offset 0s");
-    drop(" offset -0s");
+    strip(" offset 0s");
+    strip(" offset -0s");
     // Go drops carriage returns from raw strings.
     if text.contains('`') && text.contains('\r') {
-        drop("\\r");
+        strip("\\r");
     }
-    let (mut scalar_side, mut long) = (false, false);
-    expr.walk(&mut |part| match &part.kind {
-        ExprKind::Binary(binary) => scalar_side |= binary.matching.is_none(),
-        ExprKind::VectorSelector(selector) => long |= is_long(&selector.offset),
+    let (mut has_scalar_operand, mut has_long_duration) = (false, false);
+    expr.walk(&mut |node| match &node.kind {
+        ExprKind::Binary(binary) => has_scalar_operand |= binary.matching.is_none(),
+        ExprKind::VectorSelector(selector) => has_long_duration |= is_long(&selector.offset),
         ExprKind::MatrixSelector(matrix) => {
-            long |= is_long(&matrix.selector.offset) || is_long(&matrix.range)
+            has_long_duration |= is_long(&matrix.selector.offset) || is_long(&matrix.range)
         }
-        ExprKind::Subquery(subquery) => long |= is_long(&subquery.offset) || is_long(&subquery.range),
+        ExprKind::Subquery(subquery) => {
+            has_long_duration |= is_long(&subquery.offset) || is_long(&subquery.range)
+        }
         _ => {}
     });
     // An operator with a scalar operand has no vector matching, so Tricord drops `on ()`.
-    if scalar_side {
-        drop(" on ()");
-        drop(" ignoring ()");
+    if has_scalar_operand {
+        strip(" on ()");
+        strip(" ignoring ()");
     }
     // Like Prometheus, the reference parser truncates floating-point nanoseconds to milliseconds. Tricord
     // preserves exact milliseconds so that durations round-trip.
-    ours == read || (long && text.contains('.') && without_ms(&ours) == without_ms(&read))
+    round_tripped == reference
+        || (has_long_duration && text.contains('.') && without_ms(&round_tripped) == without_ms(&reference))
 }
 
 /// Returns whether a duration is too long for a float to represent every nanosecond.
@@ -432,27 +454,27 @@ fn without_ms(text: &str) -> String {
 }
 
 #[test]
-fn another_parser_agrees_wherever_it_reads() {
-    hide_their_panics();
-    let (seed, texts) = (setting("FUZZ_SEED", 1), setting("FUZZ_TEXTS", TEXTS) / 4);
+fn agrees_with_reference_parser() {
+    silence_reference_panics();
+    let (seed, input_count) = (env_number("FUZZ_SEED", 1), env_number("FUZZ_TEXTS", DEFAULT_INPUT_COUNT) / 4);
     let mut mutator = QueryMutator::new(seed ^ 0xa9ee);
     let mut counts = BTreeMap::new();
-    let mut wrong = Vec::new();
-    for _ in 0..texts {
-        let text = mutator.text();
-        let found = agreement(&text);
-        *counts.entry(found).or_insert(0) += 1;
-        if found >= Agreement::OnlyTheirs {
-            wrong.push((found, text));
+    let mut mismatches = Vec::new();
+    for _ in 0..input_count {
+        let text = mutator.next_input();
+        let agreement = compare_parsers(&text);
+        *counts.entry(agreement).or_insert(0) += 1;
+        if agreement >= ParserAgreement::OnlyReferenceAccepts {
+            mismatches.push((agreement, text));
         }
     }
     println!("seed {seed}: {counts:?}");
-    for (found, text) in wrong.iter().take(40) {
+    for (agreement, text) in mismatches.iter().take(40) {
         println!(
-            "{found:?}: {text:?}\n  ours   {:?}\n  theirs {:?}",
+            "{agreement:?}: {text:?}\n  tricord   {:?}\n  reference {:?}",
             parse(text, &ParserOptions::default()).map(|e| e.to_string()).map_err(|e| e.to_string()),
-            theirs(text).map(|e| e.to_string())
+            parse_with_reference(text).map(|e| e.to_string())
         );
     }
-    assert!(wrong.is_empty(), "{} texts are not read as by promql-parser", wrong.len());
+    assert!(mismatches.is_empty(), "{} inputs parse differently than with promql-parser", mismatches.len());
 }

@@ -1,8 +1,8 @@
 //! Classifies test cases by the PromQL features they use, so that results can be counted per feature.
 
-use crate::Target;
+use crate::TestTarget;
 use crate::memory::parser_options;
-use crate::script::Eval;
+use crate::script::EvalCommand;
 use crate::series::SequenceValue;
 use tricord_promql::ast::{AggregateOp, BinaryOp, Duration, Expr, ExprKind, RangeMode};
 use tricord_promql::functions::Function;
@@ -10,26 +10,26 @@ use tricord_promql::parser::parse;
 
 /// The optional features that a test case uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Classes {
+pub struct QueryFeatures {
     /// The query reads or returns native histograms.
     pub native_histograms: bool,
     /// The query uses experimental functions, aggregations or modifiers.
     pub experimental: bool,
 }
 
-impl Classes {
+impl QueryFeatures {
     /// Classifies `eval`, given the data that is currently loaded into `target`.
-    pub fn of(eval: &Eval, target: &dyn Target) -> Self {
-        let mut classes = Self::default();
-        let of_values = |values: &[SequenceValue]| {
-            values.iter().any(|value| matches!(value.value, Some(tricord_model::Value::Histogram(_))))
+    pub fn from_eval(eval: &EvalCommand, target: &dyn TestTarget) -> Self {
+        let mut features = Self::default();
+        let has_histogram = |values: &[SequenceValue]| {
+            values.iter().any(|value| matches!(value.value, Some(tricord_model::SampleValue::Histogram(_))))
         };
-        classes.native_histograms =
-            eval.series.iter().any(|(_, values)| of_values(values)) || target.has_histograms(&eval.query);
+        features.native_histograms =
+            eval.series.iter().any(|(_, values)| has_histogram(values)) || target.has_histograms(&eval.query);
         if let Ok(expr) = parse(&eval.query, &parser_options()) {
-            expr.walk(&mut |node| classes.see(node));
+            expr.walk(&mut |node| features.visit(node));
         }
-        classes
+        features
     }
 
     /// Returns whether the query uses neither native histograms nor experimental features.
@@ -38,8 +38,8 @@ impl Classes {
         self == Self::default()
     }
 
-    fn see(&mut self, node: &Expr) {
-        let computed = |duration: &Duration| matches!(duration, Duration::Expr(_));
+    fn visit(&mut self, node: &Expr) {
+        let is_expression = |duration: &Duration| matches!(duration, Duration::Expr(_));
         match &node.kind {
             ExprKind::Call(call) => {
                 self.experimental |= call.func.signature().experimental;
@@ -57,21 +57,23 @@ impl Classes {
             }
             ExprKind::Binary(binary) => {
                 self.native_histograms |= matches!(binary.op, BinaryOp::TrimUpper | BinaryOp::TrimLower);
-                let fills =
-                    |m: &tricord_promql::ast::Matching| m.fill_left.is_some() || m.fill_right.is_some();
-                self.experimental |= binary.matching.as_ref().is_some_and(fills);
+                let has_fill =
+                    |m: &tricord_promql::ast::VectorMatching| m.fill_left.is_some() || m.fill_right.is_some();
+                self.experimental |= binary.matching.as_ref().is_some_and(has_fill);
             }
             ExprKind::VectorSelector(s) => {
-                self.experimental |= s.mode != RangeMode::Default || computed(&s.offset)
+                self.experimental |= s.mode != RangeMode::Default || is_expression(&s.offset)
             }
             ExprKind::MatrixSelector(m) => {
                 let selector = &m.selector;
-                let moved = selector.mode != RangeMode::Default || computed(&selector.offset);
-                self.experimental |= moved || computed(&m.range);
+                let has_experimental_modifier =
+                    selector.mode != RangeMode::Default || is_expression(&selector.offset);
+                self.experimental |= has_experimental_modifier || is_expression(&m.range);
             }
             ExprKind::Subquery(s) => {
-                let stepped = s.step.as_ref().is_some_and(computed);
-                self.experimental |= computed(&s.range) || computed(&s.offset) || stepped;
+                let has_step_expression = s.step.as_ref().is_some_and(is_expression);
+                self.experimental |=
+                    is_expression(&s.range) || is_expression(&s.offset) || has_step_expression;
             }
             _ => {}
         }

@@ -1,9 +1,9 @@
 //! Parses and runs test scripts in Prometheus' promqltest format.
 //!
 //! A script loads series, evaluates queries and lists the expected results. [`run_script`] runs it against a
-//! [`Target`] and compares the results by the same rules as Prometheus. The target is either [`LocalTarget`],
-//! which runs the `tricord_promql` evaluator over [`MemoryStorage`], or a running Tricord system in the
-//! integration tests.
+//! [`TestTarget`] and compares the results by the same rules as Prometheus. The target is either
+//! [`LocalTarget`], which runs the `tricord_promql` evaluator over [`MemoryStorage`], or a running Tricord
+//! system in the integration tests.
 
 mod classes;
 mod judge;
@@ -13,19 +13,21 @@ mod series;
 mod shown;
 mod variants;
 
-pub use classes::Classes;
+pub use classes::QueryFeatures;
 pub use memory::{LocalTarget, MemoryStorage};
-pub use script::{Command, Eval, Expect, Load, LoadedSeries, ScriptError, parse_script};
+pub use script::{
+    EvalCommand, ExpectedMessage, LoadCommand, LoadedSeries, ScriptCommand, ScriptError, parse_script,
+};
 pub use series::SequenceValue;
-pub use shown::{as_shown, histogram_as_shown, value_as_shown};
+pub use shown::{api_histogram_from_buckets, histogram_to_api_form, value_to_api_form};
 
-use tricord_promql::value::{Annotations, Grid, QueryValue};
+use tricord_promql::value::{Annotations, EvalGrid, QueryValue};
 
 /// A query result with its annotations, or an error message.
-pub type Answer = Result<(QueryValue, Annotations), String>;
+pub type QueryOutcome = Result<(QueryValue, Annotations), String>;
 
 /// The system under test, which stores series and evaluates queries.
-pub trait Target {
+pub trait TestTarget {
     /// Deletes all data.
     fn clear(&mut self);
 
@@ -34,21 +36,22 @@ pub trait Target {
 
     /// Evaluates an instant query if `instant` is set, and a range query otherwise. The grid of an instant
     /// query has one step.
-    fn query(&mut self, query: &str, grid: Grid, instant: bool) -> Answer;
+    fn query(&mut self, query: &str, grid: EvalGrid, instant: bool) -> QueryOutcome;
 
-    /// Returns whether any series that the query selects contains native histograms. Used for [`Classes`].
+    /// Returns whether any series that the query selects contains native histograms. Used for
+    /// [`QueryFeatures`].
     fn has_histograms(&self, query: &str) -> bool;
 }
 
 /// The outcome of one `eval` command.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct EvalOutcome {
     /// The 1-based line number of the command.
     pub line: usize,
     /// The query.
     pub query: String,
     /// The optional features that the query uses.
-    pub classes: Classes,
+    pub features: QueryFeatures,
     /// `Ok` if the case passed, or a description of the mismatch.
     pub result: Result<(), String>,
 }
@@ -57,17 +60,17 @@ pub struct Outcome {
 ///
 /// # Errors
 /// Returns a [`ScriptError`] if the script is malformed.
-pub fn run_script(text: &str, target: &mut dyn Target) -> Result<Vec<Outcome>, ScriptError> {
+pub fn run_script(text: &str, target: &mut dyn TestTarget) -> Result<Vec<EvalOutcome>, ScriptError> {
     let mut outcomes = Vec::new();
     target.clear();
     for command in parse_script(text)? {
         match command {
-            Command::Clear => target.clear(),
-            Command::Load(load) => target.load(&load.series),
-            Command::Eval(eval) => outcomes.push(Outcome {
+            ScriptCommand::Clear => target.clear(),
+            ScriptCommand::Load(load) => target.load(&load.series),
+            ScriptCommand::Eval(eval) => outcomes.push(EvalOutcome {
                 line: eval.line,
                 query: eval.query.clone(),
-                classes: Classes::of(&eval, target),
+                features: QueryFeatures::from_eval(&eval, target),
                 result: run_eval(&eval, target),
             }),
         }
@@ -80,36 +83,46 @@ pub fn run_script(text: &str, target: &mut dyn Target) -> Result<Vec<Outcome>, S
 ///
 /// # Errors
 /// Returns a description of the first mismatch and the query variant that produced it.
-pub fn run_eval(eval: &Eval, target: &mut dyn Target) -> Result<(), String> {
+pub fn run_eval(eval: &EvalCommand, target: &mut dyn TestTarget) -> Result<(), String> {
     if !eval.instant {
-        let Some((value, notes)) = judge::failure(eval, target.query(&eval.query, eval.grid, false))? else {
+        let Some((value, annotations)) =
+            judge::check_failure(eval, target.query(&eval.query, eval.grid, false))?
+        else {
             return Ok(());
         };
-        judge::notes(eval, &notes)?;
-        return judge::value(eval, &value, eval.grid, false);
+        judge::check_annotations(eval, &annotations)?;
+        return judge::check_value(eval, &value, eval.grid, false);
     }
-    for (query, t_ms) in variants::all(eval) {
-        let within = |error: String| format!("{query} at {t_ms} ms: {error}");
-        run_instant(eval, &query, t_ms, target).map_err(within)?;
+    for (query, t_ms) in variants::query_variants(eval) {
+        let with_context = |error: String| format!("{query} at {t_ms} ms: {error}");
+        run_instant(eval, &query, t_ms, target).map_err(with_context)?;
     }
     Ok(())
 }
 
 const MINUTE_MS: i64 = 60_000;
 
-fn run_instant(eval: &Eval, query: &str, t_ms: i64, target: &mut dyn Target) -> Result<(), String> {
-    let grid = Grid::instant(t_ms);
-    let Some((value, notes)) = judge::failure(eval, target.query(query, grid, true))? else { return Ok(()) };
-    judge::notes(eval, &notes)?;
-    judge::value(eval, &value, grid, true)?;
-    let of_the_query = ["start()", "end()", "range()", "step()"];
-    if eval.not_as_range || of_the_query.iter().any(|call| query.contains(call)) {
+fn run_instant(
+    eval: &EvalCommand,
+    query: &str,
+    t_ms: i64,
+    target: &mut dyn TestTarget,
+) -> Result<(), String> {
+    let grid = EvalGrid::instant(t_ms);
+    let Some((value, annotations)) = judge::check_failure(eval, target.query(query, grid, true))? else {
+        return Ok(());
+    };
+    judge::check_annotations(eval, &annotations)?;
+    judge::check_value(eval, &value, grid, true)?;
+    let range_dependent_calls = ["start()", "end()", "range()", "step()"];
+    if eval.instant_only || range_dependent_calls.iter().any(|call| query.contains(call)) {
         return Ok(());
     }
-    let grid = Grid { start_ms: t_ms - MINUTE_MS, end_ms: t_ms + MINUTE_MS, step_ms: MINUTE_MS };
-    let (value, _) = target.query(query, grid, false).map_err(|error| format!("as a range: {error}"))?;
+    let grid = EvalGrid { start_ms: t_ms - MINUTE_MS, end_ms: t_ms + MINUTE_MS, step_ms: MINUTE_MS };
+    let (value, _) =
+        target.query(query, grid, false).map_err(|error| format!("as a range query: {error}"))?;
     if eval.is_ordered() {
         return Ok(());
     }
-    judge::step(eval, &value, 1).map_err(|error| format!("as a range: {error}"))
+    judge::check_step(eval, &value, 1).map_err(|error| format!("as a range query: {error}"))
 }

@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Labels, Points, Sample};
+use tricord_model::{Labels, Sample, SeriesPoints};
 
 use crate::script::LoadedSeries;
-use crate::{Answer, Target};
+use crate::{QueryOutcome, TestTarget};
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::storage::{Selection, Storage, StorageError, set_reset_hints};
-use tricord_promql::value::Grid;
+use tricord_promql::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
+use tricord_promql::value::EvalGrid;
 
 /// In-memory series storage for tests.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
-    series: BTreeMap<Labels, Points>,
+    series: BTreeMap<Labels, SeriesPoints>,
 }
 
 impl MemoryStorage {
     /// Adds samples to a series. If two samples have the same timestamp, the first wins.
-    pub fn insert(&mut self, labels: &Labels, points: &Points) {
+    pub fn insert(&mut self, labels: &Labels, points: &SeriesPoints) {
         let stored = self.series.entry(labels.clone()).or_default();
         let mut samples: Vec<Sample> = stored.iter().chain(points.iter()).collect();
         samples.sort_by_key(|sample| sample.t_ms);
@@ -35,7 +35,7 @@ impl MemoryStorage {
 }
 
 impl Storage for MemoryStorage {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
         let mut out = Vec::new();
         for (labels, points) in &self.series {
             let matches = |m: &tricord_model::Matcher| m.matches(labels.get(&m.name).unwrap_or(""));
@@ -44,9 +44,9 @@ impl Storage for MemoryStorage {
             }
             let from = points.t_ms.partition_point(|t| *t <= selection.after_ms);
             let to = points.t_ms.partition_point(|t| *t <= selection.until_ms);
-            let chosen: Points = (from..to.max(from)).filter_map(|at| points.get(at)).collect();
-            if !chosen.is_empty() {
-                out.push((labels.clone(), chosen));
+            let selected: SeriesPoints = (from..to.max(from)).filter_map(|index| points.get(index)).collect();
+            if !selected.is_empty() {
+                out.push((labels.clone(), selected));
             }
         }
         Ok(out)
@@ -57,14 +57,14 @@ impl Storage for MemoryStorage {
 #[derive(Clone, Debug, Default)]
 pub struct LocalTarget {
     storage: MemoryStorage,
-    places: bool,
+    annotation_positions: bool,
 }
 
 impl LocalTarget {
     /// Creates a target whose annotations include their position in the query, as in the HTTP API.
     #[must_use]
-    pub fn with_places() -> Self {
-        Self { places: true, ..Self::default() }
+    pub fn with_annotation_positions() -> Self {
+        Self { annotation_positions: true, ..Self::default() }
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn parser_options() -> ParserOptions {
     ParserOptions { experimental_functions: true, ..ParserOptions::default() }
 }
 
-impl Target for LocalTarget {
+impl TestTarget for LocalTarget {
     fn clear(&mut self) {
         self.storage.clear();
     }
@@ -85,13 +85,13 @@ impl Target for LocalTarget {
         series.iter().for_each(|series| self.storage.insert(&series.labels, &series.points));
     }
 
-    fn query(&mut self, query: &str, grid: Grid, _instant: bool) -> Answer {
+    fn query(&mut self, query: &str, grid: EvalGrid, _instant: bool) -> QueryOutcome {
         let expr = parse(query, &parser_options()).map_err(|error| error.to_string())?;
         let options = EvalOptions {
             delayed_name_removal: true,
             start_timestamps: true,
             max_samples: MAX_SAMPLES,
-            query_text: self.places.then(|| query.into()),
+            query_text: self.annotation_positions.then(|| query.into()),
             ..EvalOptions::new(grid)
         };
         let evaluated =

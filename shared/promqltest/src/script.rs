@@ -2,10 +2,10 @@
 
 mod nhcb;
 
-use tricord_model::{Labels, Points, Sample};
+use tricord_model::{Labels, Sample, SeriesPoints};
 
-use crate::series::{Cursor, SequenceValue, labels, series_line, unquote};
-use tricord_promql::value::Grid;
+use crate::series::{SequenceValue, TextCursor, parse_labels, parse_series_line, unquote};
+use tricord_promql::value::EvalGrid;
 
 /// A syntax error in a script.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,26 +23,26 @@ pub struct LoadedSeries {
     /// The series' labels.
     pub labels: Labels,
     /// The samples. The script's time starts at the Unix epoch.
-    pub points: Points,
+    pub points: SeriesPoints,
 }
 
 /// A `load` command.
 #[derive(Clone, Debug)]
-pub struct Load {
+pub struct LoadCommand {
     /// The series to store.
     pub series: Vec<LoadedSeries>,
 }
 
 /// An expected annotation or error message.
 #[derive(Clone, Debug)]
-pub enum Expect {
+pub enum ExpectedMessage {
     /// Matches exactly this message.
     Message(String),
     /// Matches any message that contains a match of the regex.
     Pattern(regex_automata::meta::Regex),
 }
 
-impl Expect {
+impl ExpectedMessage {
     pub(super) fn matches(&self, text: &str) -> bool {
         match self {
             Self::Message(message) => message == text,
@@ -53,7 +53,7 @@ impl Expect {
 
 /// An `eval` command: a query and its expected result.
 #[derive(Clone, Debug)]
-pub struct Eval {
+pub struct EvalCommand {
     /// The 1-based line number of the command.
     pub line: usize,
     /// The query.
@@ -61,19 +61,19 @@ pub struct Eval {
     /// Whether this is an instant query rather than a range query.
     pub instant: bool,
     /// The steps of the result. With `expect range vector`, the timestamps of the expected samples.
-    pub grid: Grid,
+    pub grid: EvalGrid,
     /// The evaluation time of an instant query, in milliseconds.
     pub at_ms: i64,
     /// Whether the query cannot also run as a range query.
-    pub not_as_range: bool,
+    pub instant_only: bool,
     /// `expect ordered`
     pub ordered: bool,
     /// `expect fail`. Empty if the query must succeed.
-    pub fail: Vec<Expect>,
+    pub fail: Vec<ExpectedMessage>,
     /// `expect warn`
-    pub warn: Vec<Expect>,
+    pub warn: Vec<ExpectedMessage>,
     /// `expect info`
-    pub info: Vec<Expect>,
+    pub info: Vec<ExpectedMessage>,
     /// `expect no_warn`
     pub no_warn: bool,
     /// `expect no_info`
@@ -86,7 +86,7 @@ pub struct Eval {
     pub series: Vec<(Labels, Vec<SequenceValue>)>,
 }
 
-impl Eval {
+impl EvalCommand {
     /// Returns whether the result must have the series in the expected order.
     #[must_use]
     pub fn is_ordered(&self) -> bool {
@@ -96,17 +96,17 @@ impl Eval {
 
 /// A command of a script.
 #[derive(Clone, Debug)]
-pub enum Command {
+pub enum ScriptCommand {
     /// Deletes all data.
     Clear,
     /// Stores series.
-    Load(Load),
+    Load(LoadCommand),
     /// Evaluates a query and checks the result.
-    Eval(Box<Eval>),
+    Eval(Box<EvalCommand>),
 }
 
 /// Parses a duration such as `1h30m` into milliseconds.
-pub(super) fn duration_ms(text: &str) -> Result<i64, String> {
+pub(super) fn parse_duration_ms(text: &str) -> Result<i64, String> {
     let invalid = || format!("not a valid duration: {text:?}");
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -140,28 +140,30 @@ pub(super) fn duration_ms(text: &str) -> Result<i64, String> {
 ///
 /// # Errors
 /// Returns a [`ScriptError`] for the first invalid line.
-pub fn parse_script(text: &str) -> Result<Vec<Command>, ScriptError> {
+pub fn parse_script(text: &str) -> Result<Vec<ScriptCommand>, ScriptError> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).map(|line| if line.starts_with('#') { "" } else { line }).collect();
     let mut commands = Vec::new();
-    let mut at = 0;
-    while at < lines.len() {
-        let line = lines[at];
+    let mut line_index = 0;
+    while line_index < lines.len() {
+        let line = lines[line_index];
         // A command ends at the first empty line.
-        let end = at + 1 + lines[at + 1..].iter().take_while(|line| !line.is_empty()).count();
-        let error = |(offset, message): (usize, String)| ScriptError { line: at + 1 + offset, message };
+        let end = line_index + 1 + lines[line_index + 1..].iter().take_while(|line| !line.is_empty()).count();
+        let error =
+            |(offset, message): (usize, String)| ScriptError { line: line_index + 1 + offset, message };
         if line.is_empty() {
-            at += 1;
+            line_index += 1;
         } else if line.to_lowercase().split_whitespace().next() == Some("clear") {
-            commands.push(Command::Clear);
-            at += 1;
+            commands.push(ScriptCommand::Clear);
+            line_index += 1;
         } else if line.starts_with("load") {
-            commands.push(Command::Load(load(line, &lines[at + 1..end]).map_err(error)?));
-            at = end;
+            commands.push(ScriptCommand::Load(parse_load(line, &lines[line_index + 1..end]).map_err(error)?));
+            line_index = end;
         } else if line.starts_with("eval") {
-            let (eval, used) = eval(line, at + 1, &lines[at + 1..end]).map_err(error)?;
-            commands.push(Command::Eval(Box::new(eval)));
-            at += 1 + used;
+            let (eval, consumed_lines) =
+                parse_eval(line, line_index + 1, &lines[line_index + 1..end]).map_err(error)?;
+            commands.push(ScriptCommand::Eval(Box::new(eval)));
+            line_index += 1 + consumed_lines;
         } else {
             return Err(error((0, format!("invalid command {line:?}"))));
         }
@@ -169,34 +171,34 @@ pub fn parse_script(text: &str) -> Result<Vec<Command>, ScriptError> {
     Ok(commands)
 }
 
-fn load(head: &str, lines: &[&str]) -> Result<Load, (usize, String)> {
-    let mut words = head.split_whitespace();
+fn parse_load(header: &str, lines: &[&str]) -> Result<LoadCommand, (usize, String)> {
+    let mut words = header.split_whitespace();
     let with_nhcb = words.next() == Some("load_with_nhcb");
-    let gap_ms = duration_ms(words.next().unwrap_or("")).map_err(|message| (0, message))?;
+    let interval_ms = parse_duration_ms(words.next().unwrap_or("")).map_err(|message| (0, message))?;
     let mut series: Vec<LoadedSeries> = Vec::new();
-    let mut starts: Option<Vec<Option<i64>>> = None;
+    let mut start_offsets: Option<Vec<Option<i64>>> = None;
     for (i, line) in lines.iter().enumerate() {
         let error = |message: String| (i + 1, message);
         if let Some((_, sequence)) =
             line.split_once("@st").filter(|(_, rest)| rest.starts_with(char::is_whitespace))
         {
-            labels(&mut Cursor::new(line)).map_err(error)?;
-            starts = Some(start_sequence(sequence).map_err(error)?);
+            parse_labels(&mut TextCursor::new(line)).map_err(error)?;
+            start_offsets = Some(parse_start_offsets(sequence).map_err(error)?);
             continue;
         }
-        let (labels, values) = series_line(line).map_err(error)?;
-        let starts = starts.take().unwrap_or_default();
-        let mut points = Points::default();
-        for (place, value) in values.into_iter().enumerate() {
-            let t_ms = gap_ms * place as i64;
-            let start_ms = starts.get(place).copied().flatten().map_or(0, |offset| t_ms + offset);
+        let (labels, values) = parse_series_line(line).map_err(error)?;
+        let start_offsets = start_offsets.take().unwrap_or_default();
+        let mut points = SeriesPoints::default();
+        for (index, value) in values.into_iter().enumerate() {
+            let t_ms = interval_ms * index as i64;
+            let start_ms = start_offsets.get(index).copied().flatten().map_or(0, |offset| t_ms + offset);
             if let Some(value) = value.value {
                 points.push(Sample { t_ms, start_ms, value });
             }
         }
         // A later line for the same series replaces an earlier one.
-        match series.iter_mut().find(|known| known.labels == labels) {
-            Some(known) => known.points = points,
+        match series.iter_mut().find(|existing| existing.labels == labels) {
+            Some(existing) => existing.points = points,
             None => series.push(LoadedSeries { labels, points }),
         }
     }
@@ -204,12 +206,12 @@ fn load(head: &str, lines: &[&str]) -> Result<Load, (usize, String)> {
         let converted = nhcb::convert(&series).map_err(|message| (0, message))?;
         series.extend(converted);
     }
-    Ok(Load { series })
+    Ok(LoadCommand { series })
 }
 
 /// Parses a sequence such as `-1mx3 _ -30s-1mx2`. Each value is the offset of a start timestamp from its
 /// sample's timestamp.
-fn start_sequence(text: &str) -> Result<Vec<Option<i64>>, String> {
+fn parse_start_offsets(text: &str) -> Result<Vec<Option<i64>>, String> {
     let mut out = Vec::new();
     for item in text.split_whitespace() {
         let (value, count) = match item.rsplit_once('x') {
@@ -220,28 +222,28 @@ fn start_sequence(text: &str) -> Result<Vec<Option<i64>>, String> {
             out.extend(std::iter::repeat_n(None, if item.contains('x') { count } else { 1 }));
             continue;
         }
-        let split = value[1..].find(['+', '-']).map(|at| at + 1);
+        let split = value[1..].find(['+', '-']).map(|offset| offset + 1);
         let (base, step) = match split {
-            Some(at) => (duration_ms(&value[..at])?, duration_ms(&value[at..])?),
-            None => (duration_ms(value)?, 0),
+            Some(offset) => (parse_duration_ms(&value[..offset])?, parse_duration_ms(&value[offset..])?),
+            None => (parse_duration_ms(value)?, 0),
         };
         out.extend((0..=count as i64).map(|i| Some(base + step * i)));
     }
     Ok(out)
 }
 
-fn eval(head: &str, line: usize, lines: &[&str]) -> Result<(Eval, usize), (usize, String)> {
-    let mut eval = eval_head(head, line).map_err(|message| (0, message))?;
-    let mut used = 0;
+fn parse_eval(header: &str, line: usize, lines: &[&str]) -> Result<(EvalCommand, usize), (usize, String)> {
+    let mut eval = parse_eval_header(header, line).map_err(|message| (0, message))?;
+    let mut consumed_lines = 0;
     for (i, line) in lines.iter().enumerate() {
         let error = |message: String| (i + 1, message);
-        used = i + 1;
+        consumed_lines = i + 1;
         if let Some(rest) = line.strip_prefix("expected_fail_message") {
-            eval.fail = vec![Expect::Message(rest.trim().to_owned())];
+            eval.fail = vec![ExpectedMessage::Message(rest.trim().to_owned())];
             break;
         }
         if let Some(rest) = line.strip_prefix("expected_fail_regexp") {
-            eval.fail = vec![pattern(rest.trim()).map_err(error)?];
+            eval.fail = vec![parse_pattern(rest.trim()).map_err(error)?];
             break;
         }
         if let Some(rest) = line.strip_prefix("expect range vector") {
@@ -249,47 +251,51 @@ fn eval(head: &str, line: usize, lines: &[&str]) -> Result<(Eval, usize), (usize
             let ["from", from, "to", to, "step", step] = words[..] else {
                 return Err(error("invalid range vector definition".to_owned()));
             };
-            eval.grid = grid(from, to, step).map_err(error)?;
+            eval.grid = parse_grid(from, to, step).map_err(error)?;
             eval.at_ms = eval.grid.end_ms;
-            eval.not_as_range = true;
+            eval.instant_only = true;
         } else if let Some(rest) = line.strip_prefix("expect string") {
             eval.string = Some(unquote(rest.trim()).map_err(error)?);
-            eval.not_as_range = true;
+            eval.instant_only = true;
         } else if line.split_whitespace().next() == Some("expect") {
-            expectation(&mut eval, line).map_err(error)?;
-        } else if let Some(value) = plain_number(line) {
+            parse_expectation(&mut eval, line).map_err(error)?;
+        } else if let Some(value) = parse_scalar(line) {
             eval.scalar = Some(value);
             break;
         } else {
-            let (labels, values) = series_line(line).map_err(error)?;
-            match eval.series.iter_mut().find(|(known, _)| *known == labels) {
-                Some(known) => known.1 = values,
+            let (labels, values) = parse_series_line(line).map_err(error)?;
+            match eval.series.iter_mut().find(|(existing, _)| *existing == labels) {
+                Some(existing) => existing.1 = values,
                 None => eval.series.push((labels, values)),
             }
         }
     }
-    Ok((eval, used))
+    Ok((eval, consumed_lines))
 }
 
-fn plain_number(text: &str) -> Option<f64> {
+fn parse_scalar(text: &str) -> Option<f64> {
     match text.strip_prefix("0x") {
         Some(hex) => i64::from_str_radix(hex, 16).ok().map(|value| value as f64),
         None => text.parse().ok(),
     }
 }
 
-fn grid(from: &str, to: &str, step: &str) -> Result<Grid, String> {
-    Ok(Grid { start_ms: duration_ms(from)?, end_ms: duration_ms(to)?, step_ms: duration_ms(step)?.max(1) })
+fn parse_grid(from: &str, to: &str, step: &str) -> Result<EvalGrid, String> {
+    Ok(EvalGrid {
+        start_ms: parse_duration_ms(from)?,
+        end_ms: parse_duration_ms(to)?,
+        step_ms: parse_duration_ms(step)?.max(1),
+    })
 }
 
-fn eval_head(head: &str, line: usize) -> Result<Eval, String> {
-    let invalid = || format!("invalid evaluation command {head:?}");
-    let (command, rest) = head.split_once(char::is_whitespace).ok_or_else(invalid)?;
+fn parse_eval_header(header: &str, line: usize) -> Result<EvalCommand, String> {
+    let invalid = || format!("invalid evaluation command {header:?}");
+    let (command, rest) = header.split_once(char::is_whitespace).ok_or_else(invalid)?;
     let (kind, rest) = rest.trim_start().split_once(char::is_whitespace).ok_or_else(invalid)?;
-    let mut word = rest;
+    let mut remaining = rest;
     let mut next = || {
-        let (first, tail) = word.trim_start().split_once(char::is_whitespace).ok_or_else(invalid)?;
-        word = tail;
+        let (first, tail) = remaining.trim_start().split_once(char::is_whitespace).ok_or_else(invalid)?;
+        remaining = tail;
         Ok::<&str, String>(first)
     };
     let instant = kind == "instant";
@@ -297,24 +303,24 @@ fn eval_head(head: &str, line: usize) -> Result<Eval, String> {
         if next()? != "at" {
             return Err(invalid());
         }
-        Grid::instant(duration_ms(next()?)?)
+        EvalGrid::instant(parse_duration_ms(next()?)?)
     } else {
         let words = [next()?, next()?, next()?, next()?, next()?, next()?];
         let ["from", from, "to", to, "step", step] = words else { return Err(invalid()) };
-        grid(from, to, step)?
+        parse_grid(from, to, step)?
     };
-    let any = || pattern("").map(|any| vec![any]);
-    Ok(Eval {
+    let match_any = || parse_pattern("").map(|match_any| vec![match_any]);
+    Ok(EvalCommand {
         line,
-        query: word.trim().to_owned(),
+        query: remaining.trim().to_owned(),
         instant,
         grid,
         at_ms: grid.start_ms,
-        not_as_range: false,
+        instant_only: false,
         ordered: command == "eval_ordered",
-        fail: if command == "eval_fail" { any()? } else { vec![] },
-        warn: if command == "eval_warn" { any()? } else { vec![] },
-        info: if command == "eval_info" { any()? } else { vec![] },
+        fail: if command == "eval_fail" { match_any()? } else { vec![] },
+        warn: if command == "eval_warn" { match_any()? } else { vec![] },
+        info: if command == "eval_info" { match_any()? } else { vec![] },
         no_warn: false,
         no_info: false,
         string: None,
@@ -323,18 +329,18 @@ fn eval_head(head: &str, line: usize) -> Result<Eval, String> {
     })
 }
 
-fn pattern(text: &str) -> Result<Expect, String> {
-    regex_automata::meta::Regex::new(text).map(Expect::Pattern).map_err(|error| error.to_string())
+fn parse_pattern(text: &str) -> Result<ExpectedMessage, String> {
+    regex_automata::meta::Regex::new(text).map(ExpectedMessage::Pattern).map_err(|error| error.to_string())
 }
 
-fn expectation(eval: &mut Eval, line: &str) -> Result<(), String> {
+fn parse_expectation(eval: &mut EvalCommand, line: &str) -> Result<(), String> {
     let rest = line.strip_prefix("expect").unwrap_or(line).trim();
     let (kind, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let rest = rest.trim();
     let expected = match (rest.strip_prefix("msg:"), rest.strip_prefix("regex:")) {
-        (Some(message), _) => Expect::Message(message.trim().to_owned()),
-        (_, Some(text)) => pattern(text.trim())?,
-        _ if rest.is_empty() => pattern("")?,
+        (Some(message), _) => ExpectedMessage::Message(message.trim().to_owned()),
+        (_, Some(text)) => parse_pattern(text.trim())?,
+        _ if rest.is_empty() => parse_pattern("")?,
         _ => return Err(format!("invalid expectation {rest:?}")),
     };
     match kind {
@@ -354,12 +360,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_is_understood() {
+    fn parses_load_eval_and_clear() {
         let text = "load 5m\n  m{a=\"1\"} 0+10x2\n\n# note\neval instant at 50m sum(m)\n  expect no_warn\n  {} 3\n\n\
                     eval range from 0 to 1h step 10m m\n  m{a=\"1\"} 1 _\n\nclear\n";
         let commands = parse_script(text).unwrap();
-        let [Command::Load(load), Command::Eval(first), Command::Eval(second), Command::Clear] =
-            &commands[..]
+        let [
+            ScriptCommand::Load(load),
+            ScriptCommand::Eval(first),
+            ScriptCommand::Eval(second),
+            ScriptCommand::Clear,
+        ] = &commands[..]
         else {
             panic!("{commands:?}");
         };
@@ -369,9 +379,9 @@ mod tests {
     }
 
     #[test]
-    fn start_timestamps_are_offsets() {
+    fn parses_start_timestamp_offsets() {
         assert_eq!(
-            start_sequence("_ -30s-1mx1 -5sx1").unwrap(),
+            parse_start_offsets("_ -30s-1mx1 -5sx1").unwrap(),
             [None, Some(-30_000), Some(-90_000), Some(-5000), Some(-5000)]
         );
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tricord_model::{
-    BucketSpan, CounterResetHint, FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, STALE_NAN, Value,
+    BucketSpan, CounterResetHint, FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, STALE_NAN, SampleValue,
 };
 
 use tricord_promql::histogram;
@@ -12,7 +12,7 @@ use tricord_promql::histogram;
 #[derive(Clone, Debug, PartialEq)]
 pub struct SequenceValue {
     /// `None` for `_`.
-    pub value: Option<Value>,
+    pub value: Option<SampleValue>,
     /// Whether the histogram literal sets `counter_reset_hint`. The hint is only compared if it does.
     pub hint_is_set: bool,
 }
@@ -21,11 +21,11 @@ pub struct SequenceValue {
 const MAX_REPEAT: usize = 1_000_000;
 
 /// A cursor over the unparsed remainder of a line.
-pub(super) struct Cursor<'a> {
+pub(super) struct TextCursor<'a> {
     rest: &'a str,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> TextCursor<'a> {
     pub(super) fn new(text: &'a str) -> Self {
         Self { rest: text }
     }
@@ -52,16 +52,16 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn take_while(&mut self, keep: impl Fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|c| !keep(c)).unwrap_or(self.rest.len());
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
+        let end = self.rest.find(|c| !predicate(c)).unwrap_or(self.rest.len());
         let (taken, rest) = self.rest.split_at(end);
         self.rest = rest;
         taken
     }
 
-    fn quoted(&mut self) -> Result<String, String> {
+    fn parse_quoted(&mut self) -> Result<String, String> {
         let Some(quote @ ('"' | '\'' | '`')) = self.peek() else {
-            return Err(format!("expected a quoted text at {:?}", self.rest));
+            return Err(format!("expected a quoted string at {:?}", self.rest));
         };
         let mut escaped = false;
         let end = self.rest.char_indices().skip(1).find(|(_, c)| {
@@ -69,7 +69,7 @@ impl<'a> Cursor<'a> {
             escaped = *c == '\\' && !escaped && quote != '`';
             found
         });
-        let Some((end, _)) = end else { return Err("text is not terminated".to_owned()) };
+        let Some((end, _)) = end else { return Err("unterminated quoted string".to_owned()) };
         let (text, rest) = self.rest.split_at(end + 1);
         self.rest = rest;
         unquote(text)
@@ -86,16 +86,16 @@ pub(super) fn unquote(literal: &str) -> Result<String, String> {
     let invalid = || format!("invalid escape in {literal}");
     let mut bytes = Vec::with_capacity(inner.len());
     let mut rest = inner;
-    while let Some(at) = rest.find('\\') {
-        bytes.extend_from_slice(&rest.as_bytes()[..at]);
-        let kind = rest[at + 1..].chars().next().ok_or_else(invalid)?;
+    while let Some(offset) = rest.find('\\') {
+        bytes.extend_from_slice(&rest.as_bytes()[..offset]);
+        let kind = rest[offset + 1..].chars().next().ok_or_else(invalid)?;
         let digits = match kind {
             'x' => 2,
             'u' => 4,
             'U' => 8,
             _ => 0,
         };
-        let from = at + 1 + kind.len_utf8();
+        let from = offset + 1 + kind.len_utf8();
         let code = rest.get(from..from + digits).ok_or_else(invalid)?;
         rest = &rest[from + digits..];
         let code = if digits > 0 { u32::from_str_radix(code, 16).map_err(|_| invalid())? } else { 0 };
@@ -117,17 +117,17 @@ pub(super) fn unquote(literal: &str) -> Result<String, String> {
         bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     }
     bytes.extend_from_slice(rest.as_bytes());
-    String::from_utf8(bytes).map_err(|_| "text is not UTF-8".to_owned())
+    String::from_utf8(bytes).map_err(|_| "string is not valid UTF-8".to_owned())
 }
 
 /// Parses a line such as `name{label="value"} 1 2+3x4 _ stale {{count:1}}`.
-pub(super) fn series_line(line: &str) -> Result<(Labels, Vec<SequenceValue>), String> {
-    let mut cursor = Cursor::new(line);
-    let labels = labels(&mut cursor)?;
-    Ok((labels, sequence(&mut cursor)?))
+pub(super) fn parse_series_line(line: &str) -> Result<(Labels, Vec<SequenceValue>), String> {
+    let mut cursor = TextCursor::new(line);
+    let labels = parse_labels(&mut cursor)?;
+    Ok((labels, parse_sequence(&mut cursor)?))
 }
 
-pub(super) fn labels(cursor: &mut Cursor<'_>) -> Result<Labels, String> {
+pub(super) fn parse_labels(cursor: &mut TextCursor<'_>) -> Result<Labels, String> {
     cursor.skip_space();
     let mut builder = LabelsBuilder::new();
     let name = cursor.take_while(|c| !c.is_whitespace() && c != '{' && c != '@');
@@ -142,13 +142,13 @@ pub(super) fn labels(cursor: &mut Cursor<'_>) -> Result<Labels, String> {
         }
         let is_quoted = matches!(cursor.peek(), Some('"' | '\'' | '`'));
         let name = match is_quoted {
-            true => cursor.quoted()?,
+            true => cursor.parse_quoted()?,
             false => cursor.take_while(|c| c.is_alphanumeric() || c == '_' || c == ':').to_owned(),
         };
         cursor.skip_space();
         if cursor.eat("=") {
             cursor.skip_space();
-            builder.set(&name, &cursor.quoted()?);
+            builder.set(&name, &cursor.parse_quoted()?);
         } else if is_quoted {
             builder.set(METRIC_NAME, &name);
         } else {
@@ -161,14 +161,14 @@ pub(super) fn labels(cursor: &mut Cursor<'_>) -> Result<Labels, String> {
     }
 }
 
-fn sequence(cursor: &mut Cursor<'_>) -> Result<Vec<SequenceValue>, String> {
+fn parse_sequence(cursor: &mut TextCursor<'_>) -> Result<Vec<SequenceValue>, String> {
     let mut out = Vec::new();
     loop {
         cursor.skip_space();
         if cursor.is_done() {
             return Ok(out);
         }
-        item(cursor, &mut out)?;
+        parse_item(cursor, &mut out)?;
         if out.len() > MAX_REPEAT {
             return Err("too many values".to_owned());
         }
@@ -176,7 +176,7 @@ fn sequence(cursor: &mut Cursor<'_>) -> Result<Vec<SequenceValue>, String> {
 }
 
 /// Parses an optional `xN` suffix and returns `N`.
-fn repeat(cursor: &mut Cursor<'_>) -> Result<Option<usize>, String> {
+fn parse_repeat_count(cursor: &mut TextCursor<'_>) -> Result<Option<usize>, String> {
     if !cursor.eat("x") {
         return Ok(None);
     }
@@ -185,28 +185,28 @@ fn repeat(cursor: &mut Cursor<'_>) -> Result<Option<usize>, String> {
     if count > MAX_REPEAT { Err("too many repetitions".to_owned()) } else { Ok(Some(count)) }
 }
 
-fn item(cursor: &mut Cursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), String> {
+fn parse_item(cursor: &mut TextCursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), String> {
     let absent = SequenceValue { value: None, hint_is_set: false };
     if cursor.eat("_") {
-        let count = repeat(cursor)?.unwrap_or(1);
+        let count = parse_repeat_count(cursor)?.unwrap_or(1);
         out.extend(std::iter::repeat_n(absent, count));
         return Ok(());
     }
     if cursor.rest.starts_with("{{") {
-        return histogram_item(cursor, out);
+        return parse_histogram_item(cursor, out);
     }
-    let float = |value: f64| SequenceValue { value: Some(Value::Float(value)), hint_is_set: false };
-    let mut value = if cursor.eat("stale") { STALE_NAN } else { number(cursor)? };
+    let float = |value: f64| SequenceValue { value: Some(SampleValue::Float(value)), hint_is_set: false };
+    let mut value = if cursor.eat("stale") { STALE_NAN } else { parse_number(cursor)? };
     if matches!(cursor.peek(), Some('+' | '-')) {
-        let step = number(cursor)?;
-        let count = repeat(cursor)?.ok_or("expected a repetition")?;
+        let step = parse_number(cursor)?;
+        let count = parse_repeat_count(cursor)?.ok_or("expected a repetition")?;
         for _ in 0..=count {
             out.push(float(value));
             value += step;
         }
         return Ok(());
     }
-    match repeat(cursor)? {
+    match parse_repeat_count(cursor)? {
         Some(count) => out.extend(std::iter::repeat_n(float(value), count + 1)),
         None => out.push(float(value)),
     }
@@ -214,7 +214,7 @@ fn item(cursor: &mut Cursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), Str
 }
 
 /// Parses a signed number. Hexadecimal is not supported, because `x` introduces a repeat count.
-fn number(cursor: &mut Cursor<'_>) -> Result<f64, String> {
+fn parse_number(cursor: &mut TextCursor<'_>) -> Result<f64, String> {
     let sign = if cursor.eat("-") { -1.0 } else { 1.0 };
     if sign > 0.0 {
         cursor.eat("+");
@@ -239,35 +239,35 @@ fn number(cursor: &mut Cursor<'_>) -> Result<f64, String> {
     Ok(sign * value)
 }
 
-fn histogram_item(cursor: &mut Cursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), String> {
-    let (mut value, mut hint_is_set) = histogram_literal(cursor)?;
+fn parse_histogram_item(cursor: &mut TextCursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), String> {
+    let (mut value, mut hint_is_set) = parse_histogram_literal(cursor)?;
     let sign = match cursor.peek() {
         Some('+') => 1.0,
         Some('-') => -1.0,
         _ => {
-            let place = SequenceValue { value: Some(Value::Histogram(Arc::new(value))), hint_is_set };
-            let count = repeat(cursor)?.map_or(1, |count| count + 1);
-            out.extend(std::iter::repeat_n(place, count));
+            let item = SequenceValue { value: Some(SampleValue::Histogram(Arc::new(value))), hint_is_set };
+            let count = parse_repeat_count(cursor)?.map_or(1, |count| count + 1);
+            out.extend(std::iter::repeat_n(item, count));
             return Ok(());
         }
     };
     cursor.eat(if sign > 0.0 { "+" } else { "-" });
-    let (step, step_hint_is_set) = histogram_literal(cursor)?;
+    let (step, step_hint_is_set) = parse_histogram_literal(cursor)?;
     hint_is_set = step_hint_is_set;
-    let count = repeat(cursor)?.ok_or("expected a repetition")?;
+    let count = parse_repeat_count(cursor)?.ok_or("expected a repetition")?;
     for _ in 0..=count {
-        out.push(SequenceValue { value: Some(Value::Histogram(Arc::new(value.clone()))), hint_is_set });
+        out.push(SequenceValue { value: Some(SampleValue::Histogram(Arc::new(value.clone()))), hint_is_set });
         let combined = if sign > 0.0 {
             histogram::add(&mut value, &step)
         } else {
             histogram::subtract(&mut value, &step)
         };
-        combined.map_err(|_| "histograms of different kinds cannot be combined".to_owned())?;
+        combined.map_err(|_| "cannot combine histograms with exponential and custom buckets".to_owned())?;
     }
     Ok(())
 }
 
-fn histogram_literal(cursor: &mut Cursor<'_>) -> Result<(FloatHistogram, bool), String> {
+fn parse_histogram_literal(cursor: &mut TextCursor<'_>) -> Result<(FloatHistogram, bool), String> {
     let mut h = FloatHistogram::default();
     let (mut hint_is_set, mut offset, mut negative_offset) = (false, 0, 0);
     if !cursor.eat("{{") {
@@ -280,19 +280,19 @@ fn histogram_literal(cursor: &mut Cursor<'_>) -> Result<(FloatHistogram, bool), 
         }
         let key = cursor.take_while(|c| c.is_ascii_lowercase() || c == '_');
         if !cursor.eat(":") {
-            return Err(format!("expected a histogram's part at {:?}", cursor.rest));
+            return Err(format!("expected a histogram field at {:?}", cursor.rest));
         }
         match key {
-            "schema" => h.schema = number(cursor)? as i32,
-            "sum" => h.sum = number(cursor)?,
-            "count" => h.count = number(cursor)?,
-            "z_bucket" => h.zero_count = number(cursor)?,
-            "z_bucket_w" => h.zero_threshold = number(cursor)?,
-            "custom_values" => h.custom_values = list(cursor)?,
-            "buckets" => h.positive_buckets = list(cursor)?,
-            "n_buckets" => h.negative_buckets = list(cursor)?,
-            "offset" => offset = number(cursor)? as i32,
-            "n_offset" => negative_offset = number(cursor)? as i32,
+            "schema" => h.schema = parse_number(cursor)? as i32,
+            "sum" => h.sum = parse_number(cursor)?,
+            "count" => h.count = parse_number(cursor)?,
+            "z_bucket" => h.zero_count = parse_number(cursor)?,
+            "z_bucket_w" => h.zero_threshold = parse_number(cursor)?,
+            "custom_values" => h.custom_values = parse_number_list(cursor)?,
+            "buckets" => h.positive_buckets = parse_number_list(cursor)?,
+            "n_buckets" => h.negative_buckets = parse_number_list(cursor)?,
+            "offset" => offset = parse_number(cursor)? as i32,
+            "n_offset" => negative_offset = parse_number(cursor)? as i32,
             "counter_reset_hint" => {
                 hint_is_set = true;
                 h.counter_reset_hint = match cursor.take_while(|c| c.is_ascii_lowercase() || c == '_') {
@@ -303,7 +303,7 @@ fn histogram_literal(cursor: &mut Cursor<'_>) -> Result<(FloatHistogram, bool), 
                     other => return Err(format!("unknown counter reset hint {other:?}")),
                 };
             }
-            other => return Err(format!("unknown part of a histogram: {other:?}")),
+            other => return Err(format!("unknown histogram field {other:?}")),
         }
     }
     let spans = |offset: i32, buckets: &[f64]| match buckets.len() {
@@ -315,7 +315,7 @@ fn histogram_literal(cursor: &mut Cursor<'_>) -> Result<(FloatHistogram, bool), 
     Ok((h, hint_is_set))
 }
 
-fn list(cursor: &mut Cursor<'_>) -> Result<Vec<f64>, String> {
+fn parse_number_list(cursor: &mut TextCursor<'_>) -> Result<Vec<f64>, String> {
     if !cursor.eat("[") {
         return Err(format!("expected a list at {:?}", cursor.rest));
     }
@@ -325,7 +325,7 @@ fn list(cursor: &mut Cursor<'_>) -> Result<Vec<f64>, String> {
         if cursor.eat("]") {
             return Ok(out);
         }
-        out.push(number(cursor)?);
+        out.push(parse_number(cursor)?);
     }
 }
 
@@ -333,31 +333,33 @@ fn list(cursor: &mut Cursor<'_>) -> Result<Vec<f64>, String> {
 mod tests {
     use super::*;
 
-    fn floats(text: &str) -> Vec<String> {
-        let (_, values) = series_line(&format!("m {text}")).unwrap();
-        let show = |value: &SequenceValue| match &value.value {
+    fn expand(text: &str) -> Vec<String> {
+        let (_, values) = parse_series_line(&format!("m {text}")).unwrap();
+        let format_value = |value: &SequenceValue| match &value.value {
             None => "_".to_owned(),
-            Some(Value::Float(value)) => value.to_string(),
-            Some(Value::Histogram(histogram)) => tricord_promql::histogram::test_expression(histogram),
+            Some(SampleValue::Float(value)) => value.to_string(),
+            Some(SampleValue::Histogram(histogram)) => {
+                tricord_promql::histogram::format_test_expression(histogram)
+            }
         };
-        values.iter().map(show).collect()
+        values.iter().map(format_value).collect()
     }
 
     #[test]
-    fn sequences() {
-        assert_eq!(floats("1 -2+1x2 0x1 _x2 1e3"), ["1", "-2", "-1", "0", "0", "0", "_", "_", "1000"]);
-        assert_eq!(floats("-Inf NaN 0.5-0.25x1"), ["-inf", "NaN", "0.5", "0.25"]);
+    fn expands_value_sequences() {
+        assert_eq!(expand("1 -2+1x2 0x1 _x2 1e3"), ["1", "-2", "-1", "0", "0", "0", "_", "_", "1000"]);
+        assert_eq!(expand("-Inf NaN 0.5-0.25x1"), ["-inf", "NaN", "0.5", "0.25"]);
         assert_eq!(
-            floats("{{count:1 buckets:[1] offset:2}}+{{count:2 buckets:[2] offset:2}}x1"),
+            expand("{{count:1 buckets:[1] offset:2}}+{{count:2 buckets:[2] offset:2}}x1"),
             ["{{count:1 offset:2 buckets:[1]}}", "{{count:3 offset:2 buckets:[3]}}"]
         );
     }
 
     #[test]
-    fn labels_in_all_forms() {
-        let (labels, _) = series_line(r#"{"a.b", "l b"="x\"y", c='\x41' } 1"#).unwrap();
+    fn parses_quoted_and_escaped_labels() {
+        let (labels, _) = parse_series_line(r#"{"a.b", "l b"="x\"y", c='\x41' } 1"#).unwrap();
         assert_eq!(labels, Labels::from_pairs([("__name__", "a.b"), ("l b", "x\"y"), ("c", "A")]));
-        assert_eq!(series_line("{} 3").unwrap().0, Labels::empty());
-        assert!(series_line("m{a=} 1").is_err());
+        assert_eq!(parse_series_line("{} 3").unwrap().0, Labels::empty());
+        assert!(parse_series_line("m{a=} 1").is_err());
     }
 }

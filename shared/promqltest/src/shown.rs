@@ -4,19 +4,19 @@
 
 use std::sync::Arc;
 
-use tricord_model::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, FloatHistogram, Points, Sample, Value};
+use tricord_model::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, FloatHistogram, Sample, SampleValue, SeriesPoints};
 
-use crate::script::Eval;
+use crate::script::EvalCommand;
 use tricord_promql::histogram::{Bucket, all_buckets};
 use tricord_promql::value::QueryValue;
 
 /// Builds a histogram that is only meant for comparison. Its `custom_values` hold the boundaries and
 /// inclusiveness flags of each populated bucket, so they are not necessarily ascending.
 #[must_use]
-pub fn as_shown(count: f64, sum: f64, buckets: &[Bucket]) -> FloatHistogram {
+pub fn api_histogram_from_buckets(count: f64, sum: f64, buckets: &[Bucket]) -> FloatHistogram {
     let populated = || buckets.iter().filter(|bucket| bucket.count != 0.0);
     let flag = |inclusive: bool| f64::from(u8::from(inclusive));
-    let borders = |bucket: &Bucket| {
+    let boundaries = |bucket: &Bucket| {
         [flag(bucket.lower_inclusive), bucket.lower, bucket.upper, flag(bucket.upper_inclusive)]
     };
     FloatHistogram {
@@ -25,36 +25,37 @@ pub fn as_shown(count: f64, sum: f64, buckets: &[Bucket]) -> FloatHistogram {
         sum,
         positive_spans: vec![BucketSpan { offset: 0, length: populated().count() as u32 }],
         positive_buckets: populated().map(|bucket| bucket.count).collect(),
-        custom_values: populated().flat_map(borders).collect(),
+        custom_values: populated().flat_map(boundaries).collect(),
         ..FloatHistogram::default()
     }
 }
 
 /// Reduces a histogram to what the HTTP API exposes.
 #[must_use]
-pub fn histogram_as_shown(histogram: &FloatHistogram) -> FloatHistogram {
-    as_shown(histogram.count, histogram.sum, &all_buckets(histogram))
+pub fn histogram_to_api_form(histogram: &FloatHistogram) -> FloatHistogram {
+    api_histogram_from_buckets(histogram.count, histogram.sum, &all_buckets(histogram))
 }
 
-fn shared(histogram: &FloatHistogram) -> Arc<FloatHistogram> {
-    Arc::new(histogram_as_shown(histogram))
+fn shared_api_histogram(histogram: &FloatHistogram) -> Arc<FloatHistogram> {
+    Arc::new(histogram_to_api_form(histogram))
 }
 
 /// Reduces a query result to what the HTTP API exposes.
 #[must_use]
-pub fn value_as_shown(mut value: QueryValue) -> QueryValue {
+pub fn value_to_api_form(mut value: QueryValue) -> QueryValue {
     match &mut value {
         QueryValue::Vector(columns) => {
             for (_, histogram) in columns.iter_mut().flat_map(|column| &mut column.histograms) {
-                *histogram = shared(histogram);
+                *histogram = shared_api_histogram(histogram);
             }
         }
         QueryValue::Matrix(series) => {
             for (_, points) in series {
                 // The API also omits start timestamps.
-                *points = points.iter().map(|sample| Sample { start_ms: 0, ..sample }).collect::<Points>();
+                *points =
+                    points.iter().map(|sample| Sample { start_ms: 0, ..sample }).collect::<SeriesPoints>();
                 for (_, histogram) in &mut points.histograms {
-                    *histogram = shared(histogram);
+                    *histogram = shared_api_histogram(histogram);
                 }
             }
         }
@@ -63,15 +64,15 @@ pub fn value_as_shown(mut value: QueryValue) -> QueryValue {
     value
 }
 
-impl Eval {
+impl EvalCommand {
     /// Returns a copy whose expected histograms are reduced to what the HTTP API exposes.
     #[must_use]
-    pub fn as_shown(&self) -> Self {
+    pub fn to_api_form(&self) -> Self {
         let mut eval = self.clone();
         for value in eval.series.iter_mut().flat_map(|(_, values)| values) {
             value.hint_is_set = false;
-            if let Some(Value::Histogram(histogram)) = &mut value.value {
-                *histogram = shared(histogram);
+            if let Some(SampleValue::Histogram(histogram)) = &mut value.value {
+                *histogram = shared_api_histogram(histogram);
             }
         }
         eval
@@ -83,20 +84,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layouts_that_show_the_same_are_the_same() {
+    fn equivalent_bucket_layouts_compare_equal() {
         let span = |offset: i32| vec![BucketSpan { offset, length: 2 }];
-        let one = FloatHistogram {
+        let original = FloatHistogram {
             count: 3.0,
             positive_spans: span(0),
             positive_buckets: vec![0.0, 3.0],
             ..FloatHistogram::default()
         };
-        let other =
-            FloatHistogram { positive_spans: span(1), positive_buckets: vec![3.0, 0.0], ..one.clone() };
-        assert_eq!(histogram_as_shown(&one), histogram_as_shown(&other));
-        let more = FloatHistogram { positive_buckets: vec![3.0, 1.0], ..other.clone() };
-        assert_ne!(histogram_as_shown(&more), histogram_as_shown(&other));
-        let elsewhere = FloatHistogram { positive_spans: span(2), ..other.clone() };
-        assert_ne!(histogram_as_shown(&elsewhere), histogram_as_shown(&other));
+        let shifted =
+            FloatHistogram { positive_spans: span(1), positive_buckets: vec![3.0, 0.0], ..original.clone() };
+        assert_eq!(histogram_to_api_form(&original), histogram_to_api_form(&shifted));
+        let extra_bucket = FloatHistogram { positive_buckets: vec![3.0, 1.0], ..shifted.clone() };
+        assert_ne!(histogram_to_api_form(&extra_bucket), histogram_to_api_form(&shifted));
+        let different_bucket = FloatHistogram { positive_spans: span(2), ..shifted.clone() };
+        assert_ne!(histogram_to_api_form(&different_bucket), histogram_to_api_form(&shifted));
     }
 }

@@ -9,17 +9,17 @@ use md5::{Digest, Md5};
 use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::compile_anchored;
-use tricord_promql::eval::expand;
+use tricord_promql::eval::expand_template;
 
 /// Label values by name. An empty value is equivalent to a missing label.
 pub type LabelSet = BTreeMap<String, String>;
 
-const SEPARATOR: &str = ";";
-const REGEX: &str = "(.*)";
-const REPLACEMENT: &str = "$1";
+const DEFAULT_SEPARATOR: &str = ";";
+const DEFAULT_REGEX: &str = "(.*)";
+const DEFAULT_REPLACEMENT: &str = "$1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
+enum RelabelAction {
     Replace,
     Keep,
     Drop,
@@ -36,13 +36,15 @@ enum Action {
 /// A validated and compiled entry of `relabel_configs`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "RelabelConfig")]
-pub struct Relabel {
-    action: Action,
-    sources: Vec<String>,
+pub struct RelabelRule {
+    action: RelabelAction,
+    #[serde(rename = "sources")]
+    source_labels: Vec<String>,
     separator: String,
     regex: Regex,
     modulus: u64,
-    target: String,
+    #[serde(rename = "target")]
+    target_label: String,
     replacement: String,
 }
 
@@ -61,12 +63,12 @@ struct RelabelConfig {
 
 /// Applies `rules` in order. Returns false as soon as a rule drops the label set.
 #[must_use]
-pub fn relabel(rules: &[Relabel], labels: &mut LabelSet) -> bool {
-    rules.iter().all(|rule| rule.run(labels))
+pub fn relabel(rules: &[RelabelRule], labels: &mut LabelSet) -> bool {
+    rules.iter().all(|rule| rule.apply(labels))
 }
 
-impl Action {
-    fn read(name: &str) -> Option<Self> {
+impl RelabelAction {
+    fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "replace" => Self::Replace,
             "keep" => Self::Keep,
@@ -84,7 +86,7 @@ impl Action {
     }
 
     /// Returns the fields that this action ignores. Setting them is rejected as a likely mistake.
-    fn idle_fields(self) -> &'static [&'static str] {
+    fn unused_fields(self) -> &'static [&'static str] {
         match self {
             Self::KeepEqual | Self::DropEqual => &["separator", "regex", "modulus", "replacement"],
             Self::LabelDrop | Self::LabelKeep => {
@@ -100,91 +102,105 @@ impl Action {
     }
 }
 
-impl TryFrom<RelabelConfig> for Relabel {
+impl TryFrom<RelabelConfig> for RelabelRule {
     type Error = String;
 
     fn try_from(config: RelabelConfig) -> Result<Self, String> {
         let name = config.action.as_deref().unwrap_or("replace").to_ascii_lowercase();
-        let action = Action::read(&name).ok_or_else(|| format!("there is no relabel action {name:?}"))?;
-        let differs = |field: &Option<String>, usual: &str| field.as_ref().is_some_and(|text| text != usual);
-        let is_given = |field: &&&str| match **field {
+        let action =
+            RelabelAction::from_name(&name).ok_or_else(|| format!("unknown relabel action {name:?}"))?;
+        let is_overridden =
+            |field: &Option<String>, default: &str| field.as_ref().is_some_and(|text| text != default);
+        let is_set = |field: &&&str| match **field {
             "source_labels" => !config.source_labels.is_empty(),
-            "separator" => differs(&config.separator, SEPARATOR),
-            "regex" => differs(&config.regex, REGEX),
+            "separator" => is_overridden(&config.separator, DEFAULT_SEPARATOR),
+            "regex" => is_overridden(&config.regex, DEFAULT_REGEX),
             "modulus" => config.modulus != 0,
             "target_label" => !config.target_label.is_empty(),
-            _ => differs(&config.replacement, REPLACEMENT),
+            _ => is_overridden(&config.replacement, DEFAULT_REPLACEMENT),
         };
-        if let Some(field) = action.idle_fields().iter().find(is_given) {
-            return Err(format!("action {name} has no use for {field}: leave it out"));
+        if let Some(field) = action.unused_fields().iter().find(is_set) {
+            return Err(format!("action {name} does not use {field}; remove it"));
         }
         if action.has_target() && config.target_label.is_empty() {
             return Err(format!("action {name} needs a target_label"));
         }
-        if action == Action::HashMod && config.modulus == 0 {
-            return Err("action hashmod needs a modulus above 0".to_owned());
+        if action == RelabelAction::HashMod && config.modulus == 0 {
+            return Err("action hashmod needs a modulus greater than 0".to_owned());
         }
-        let replacement = config.replacement.unwrap_or_else(|| REPLACEMENT.to_owned());
-        if action == Action::LabelMap && replacement.is_empty() {
-            return Err("action labelmap needs a replacement: it is the new name".to_owned());
+        let replacement = config.replacement.unwrap_or_else(|| DEFAULT_REPLACEMENT.to_owned());
+        if action == RelabelAction::LabelMap && replacement.is_empty() {
+            return Err("action labelmap needs a replacement, which is the new label name".to_owned());
         }
-        let regex = compile_anchored(config.regex.as_deref().unwrap_or(REGEX));
+        let regex = compile_anchored(config.regex.as_deref().unwrap_or(DEFAULT_REGEX));
         Ok(Self {
             action,
-            sources: config.source_labels,
-            separator: config.separator.unwrap_or_else(|| SEPARATOR.to_owned()),
+            source_labels: config.source_labels,
+            separator: config.separator.unwrap_or_else(|| DEFAULT_SEPARATOR.to_owned()),
             regex: regex.map_err(|error| format!("regex: {error}"))?,
             modulus: config.modulus,
-            target: config.target_label,
+            target_label: config.target_label,
             replacement,
         })
     }
 }
 
-impl Relabel {
+impl RelabelRule {
     /// Applies the rule. Returns false if it drops the label set.
-    fn run(&self, labels: &mut LabelSet) -> bool {
+    fn apply(&self, labels: &mut LabelSet) -> bool {
         let value = |name: &String| labels.get(name).map_or("", String::as_str);
-        let joined = self.sources.iter().map(value).collect::<Vec<_>>().join(&self.separator);
+        let joined = self.source_labels.iter().map(value).collect::<Vec<_>>().join(&self.separator);
         match self.action {
-            Action::Keep => return self.regex.is_match(&joined),
-            Action::Drop => return !self.regex.is_match(&joined),
-            Action::KeepEqual => return value(&self.target) == joined,
-            Action::DropEqual => return value(&self.target) != joined,
-            Action::Replace => {
-                if let Some([name, value]) = self.expanded([&self.target, &self.replacement], &joined) {
-                    set(labels, name, value);
+            RelabelAction::Keep => return self.regex.is_match(&joined),
+            RelabelAction::Drop => return !self.regex.is_match(&joined),
+            RelabelAction::KeepEqual => return value(&self.target_label) == joined,
+            RelabelAction::DropEqual => return value(&self.target_label) != joined,
+            RelabelAction::Replace => {
+                if let Some([name, value]) =
+                    self.expand_templates([&self.target_label, &self.replacement], &joined)
+                {
+                    set_label(labels, name, value);
                 }
             }
-            Action::Lowercase => set(labels, self.target.clone(), joined.chars().map(lower).collect()),
-            Action::Uppercase => set(labels, self.target.clone(), joined.chars().map(upper).collect()),
-            Action::HashMod => {
-                set(labels, self.target.clone(), (low_half_of_md5(&joined) % self.modulus).to_string());
+            RelabelAction::Lowercase => {
+                set_label(labels, self.target_label.clone(), joined.chars().map(to_lower).collect())
             }
-            Action::LabelMap => {
+            RelabelAction::Uppercase => {
+                set_label(labels, self.target_label.clone(), joined.chars().map(to_upper).collect())
+            }
+            RelabelAction::HashMod => {
+                set_label(
+                    labels,
+                    self.target_label.clone(),
+                    (md5_low_64_bits(&joined) % self.modulus).to_string(),
+                );
+            }
+            RelabelAction::LabelMap => {
                 let renamed = |(name, value): (&String, &String)| {
-                    self.expanded([&self.replacement], name).map(|[name]| (name, value.clone()))
+                    self.expand_templates([&self.replacement], name).map(|[name]| (name, value.clone()))
                 };
                 // Collect first, so that the new labels are not matched again.
                 for (name, value) in labels.iter().filter_map(renamed).collect::<Vec<_>>() {
-                    set(labels, name, value);
+                    set_label(labels, name, value);
                 }
             }
-            Action::LabelDrop => labels.retain(|name, _| !self.regex.is_match(name)),
-            Action::LabelKeep => labels.retain(|name, _| self.regex.is_match(name)),
+            RelabelAction::LabelDrop => labels.retain(|name, _| !self.regex.is_match(name)),
+            RelabelAction::LabelKeep => labels.retain(|name, _| self.regex.is_match(name)),
         }
         true
     }
 
     /// Expands `templates` with the capture groups of `text`. Returns `None` if the regex does not match.
-    fn expanded<const N: usize>(&self, templates: [&String; N], text: &str) -> Option<[String; N]> {
+    fn expand_templates<const N: usize>(&self, templates: [&String; N], text: &str) -> Option<[String; N]> {
         let mut groups = self.regex.create_captures();
         self.regex.captures(text, &mut groups);
-        groups.is_match().then(|| templates.map(|template| expand(template, &self.regex, &groups, text)))
+        groups
+            .is_match()
+            .then(|| templates.map(|template| expand_template(template, &self.regex, &groups, text)))
     }
 }
 
-fn set(labels: &mut LabelSet, name: String, value: String) {
+fn set_label(labels: &mut LabelSet, name: String, value: String) {
     if value.is_empty() {
         labels.remove(&name);
     } else if !name.is_empty() {
@@ -194,17 +210,17 @@ fn set(labels: &mut LabelSet, name: String, value: String) {
 
 /// Converts one character as Prometheus does: a character whose uppercase form has several characters is
 /// unchanged.
-fn upper(letter: char) -> char {
+fn to_upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
     if upper.len() == 1 { upper.next().unwrap_or(letter) } else { letter }
 }
 
-fn lower(letter: char) -> char {
+fn to_lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
 
 /// Computes the `hashmod` hash. It must match Prometheus, so that both assign targets to the same shards.
-fn low_half_of_md5(text: &str) -> u64 {
+fn md5_low_64_bits(text: &str) -> u64 {
     Md5::digest(text.as_bytes()).iter().skip(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
@@ -212,23 +228,24 @@ fn low_half_of_md5(text: &str) -> u64 {
 mod tests {
     use super::*;
 
-    fn rules(yaml: &str) -> Vec<Relabel> {
+    fn parse_rules(yaml: &str) -> Vec<RelabelRule> {
         tricord_yaml::from_str(yaml).unwrap()
     }
 
     /// Applies the rules to `a="Foo", b="bar", pod_name="x-1"`. Returns `None` if they drop the label set.
-    fn run(yaml: &str) -> Option<String> {
+    fn apply_rules(yaml: &str) -> Option<String> {
         let pairs = [("a", "Foo"), ("b", "bar"), ("pod_name", "x-1")];
         let mut labels: LabelSet = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        relabel(&rules(yaml), &mut labels).then(|| {
-            let shown: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            shown.join(" ")
+        relabel(&parse_rules(yaml), &mut labels).then(|| {
+            let formatted: Vec<String> =
+                labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            formatted.join(" ")
         })
     }
 
     #[test]
-    fn each_action_does_what_prometheus_does() {
-        let same = "a=Foo b=bar pod_name=x-1";
+    fn actions_match_prometheus() {
+        let unchanged = "a=Foo b=bar pod_name=x-1";
         for (rule, expected) in [
             ("{source_labels: [a, b], target_label: c}", Some("a=Foo b=bar c=Foo;bar pod_name=x-1")),
             (
@@ -236,55 +253,58 @@ mod tests {
                 Some("a=Foo b=bar pod_name=x-1 x_oo=oo-1"),
             ),
             // The regex is anchored at both ends, and a rule that does not match changes nothing.
-            ("{source_labels: [a], regex: F, target_label: b, replacement: z}", Some(same)),
+            ("{source_labels: [a], regex: F, target_label: b, replacement: z}", Some(unchanged)),
             ("{target_label: b, replacement: ''}", Some("a=Foo pod_name=x-1")),
             ("{target_label: c, replacement: fixed}", Some("a=Foo b=bar c=fixed pod_name=x-1")),
-            ("{source_labels: [a], regex: Foo|Bar, action: keep}", Some(same)),
+            ("{source_labels: [a], regex: Foo|Bar, action: keep}", Some(unchanged)),
             ("{source_labels: [a], regex: foo, action: keep}", None),
             ("{source_labels: [a, b], separator: '-', regex: Foo-bar, action: Drop}", None),
-            ("{source_labels: [none], regex: .+, action: drop}", Some(same)),
+            ("{source_labels: [none], regex: .+, action: drop}", Some(unchanged)),
             ("{source_labels: [b], target_label: a, action: keepequal}", None),
-            ("{source_labels: [b], target_label: b, action: keepequal}", Some(same)),
+            ("{source_labels: [b], target_label: b, action: keepequal}", Some(unchanged)),
             ("{source_labels: [b], target_label: b, action: dropequal}", None),
-            ("{source_labels: [b], target_label: a, action: dropequal}", Some(same)),
+            ("{source_labels: [b], target_label: a, action: dropequal}", Some(unchanged)),
             ("{regex: 'pod_(.+)', action: labelmap}", Some("a=Foo b=bar name=x-1 pod_name=x-1")),
             ("{regex: 'a|pod.*', action: labeldrop}", Some("b=bar")),
             ("{regex: 'a|pod.*', action: labelkeep}", Some("a=Foo pod_name=x-1")),
             ("{source_labels: [a], target_label: a, action: lowercase}", Some("a=foo b=bar pod_name=x-1")),
             ("{source_labels: [b], target_label: b, action: uppercase}", Some("a=Foo b=BAR pod_name=x-1")),
         ] {
-            assert_eq!(run(&format!("[{rule}]")).as_deref(), expected, "{rule}");
+            assert_eq!(apply_rules(&format!("[{rule}]")).as_deref(), expected, "{rule}");
         }
     }
 
     #[test]
-    fn rules_see_what_those_before_them_did() {
-        let twice = "[{target_label: c, replacement: new}, {source_labels: [c], regex: new, action: drop}]";
-        assert_eq!(run(twice), None);
+    fn rules_see_output_of_earlier_rules() {
+        let chained_rules =
+            "[{target_label: c, replacement: new}, {source_labels: [c], regex: new, action: drop}]";
+        assert_eq!(apply_rules(chained_rules), None);
     }
 
     #[test]
-    fn hashes_are_those_of_prometheus() {
+    fn hashmod_matches_prometheus() {
         // MD5 of "bar" is 37b51d194a7513e45b56f6524f2d51f2.
-        assert_eq!(low_half_of_md5("bar"), 0x5b56_f652_4f2d_51f2);
-        let hashed = run("[{source_labels: [b], modulus: 1000, target_label: m, action: hashmod}]").unwrap();
+        assert_eq!(md5_low_64_bits("bar"), 0x5b56_f652_4f2d_51f2);
+        let hashed =
+            apply_rules("[{source_labels: [b], modulus: 1000, target_label: m, action: hashmod}]").unwrap();
         let expected = 0x5b56_f652_4f2d_51f2_u64 % 1000;
         assert_eq!(hashed, format!("a=Foo b=bar m={expected} pod_name=x-1"));
     }
 
     #[test]
-    fn wrong_rules_say_why() {
-        for (rule, why) in [
-            ("{action: rename}", "there is no relabel action \"rename\""),
+    fn rejects_invalid_rules_with_reason() {
+        for (rule, expected) in [
+            ("{action: rename}", "unknown relabel action \"rename\""),
             ("{source_labels: [a]}", "action replace needs a target_label"),
             ("{source_labels: [a], target_label: b, action: hashmod}", "needs a modulus"),
-            ("{regex: a, target_label: b, action: labeldrop}", "has no use for target_label"),
-            ("{source_labels: [a], target_label: b, regex: c, action: keepequal}", "has no use for regex"),
+            ("{regex: a, target_label: b, action: labeldrop}", "does not use target_label"),
+            ("{source_labels: [a], target_label: b, regex: c, action: keepequal}", "does not use regex"),
             ("{source_labels: [a], regex: '(', action: keep}", "regex: "),
             ("{source_label: [a]}", "unknown field `source_label`"),
         ] {
-            let error = tricord_yaml::from_str::<Vec<Relabel>>(&format!("[{rule}]")).unwrap_err().to_string();
-            assert!(error.contains(why), "{rule}: {error}");
+            let error =
+                tricord_yaml::from_str::<Vec<RelabelRule>>(&format!("[{rule}]")).unwrap_err().to_string();
+            assert!(error.contains(expected), "{rule}: {error}");
         }
     }
 }

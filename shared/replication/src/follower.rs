@@ -3,31 +3,31 @@
 
 use tricord_model::{Epoch, NodeId, Seq};
 
-use crate::handover::Retired;
-use crate::log::Position;
-use crate::shard::{Role, Shard};
+use crate::handover::SteppedDownPrimary;
+use crate::log::LogPosition;
+use crate::shard::{RoleState, ShardStateMachine};
 
 /// A follower's state within one epoch.
-pub(crate) struct Follower {
-    pub(crate) leader: NodeId,
+pub(crate) struct FollowerState {
+    pub(crate) primary: NodeId,
     pub(crate) epoch: Epoch,
     /// The log is known to match the primary's up to this entry.
     verified: Seq,
     /// Whether the log is known to match the primary's at least up to the start of the epoch.
     reconciled: bool,
     pub(crate) read_until_ms: u64,
-    leader_committed: Seq,
+    primary_committed: Seq,
 }
 
-impl Follower {
-    pub(crate) fn new(leader: NodeId, epoch: Epoch) -> Self {
+impl FollowerState {
+    pub(crate) fn new(primary: NodeId, epoch: Epoch) -> Self {
         Self {
-            leader,
+            primary,
             epoch,
             verified: Seq(0),
             reconciled: false,
             read_until_ms: 0,
-            leader_committed: Seq(0),
+            primary_committed: Seq(0),
         }
     }
 
@@ -43,16 +43,16 @@ impl Follower {
 
 /// A primary's append message for one shard, without the entry payloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entries {
+pub struct AppendMessage {
     /// The sender's epoch.
     pub epoch: Epoch,
     /// The sender's last entry when its epoch began. The receiver truncates any later entries from older
     /// epochs.
     pub epoch_start: Seq,
     /// The entry that precedes the first one in `entries`.
-    pub previous: Position,
+    pub previous: LogPosition,
     /// The entries, in order and without gaps.
-    pub entries: Vec<Position>,
+    pub entries: Vec<LogPosition>,
     /// Entries up to this one are committed.
     pub committed: Seq,
 }
@@ -74,59 +74,61 @@ pub enum AckResult {
 
 /// A follower's response to an append message for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ack {
+pub struct AppendAck {
     /// The highest epoch that the follower has stored.
     pub epoch: Epoch,
     /// The outcome of the append.
     pub result: AckResult,
     /// The last entry of the message on success, and otherwise typically the end of the follower's log.
-    pub durable: Position,
+    pub durable: LogPosition,
     /// The follower's last committed entry. Its log matches all other replicas up to this entry.
     pub committed: Seq,
 }
 
 /// What the driver must do with an append message before it responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Store the message's epoch durably, call [`Shard::epoch_stored`], and submit the message again.
+pub enum AppendVerdict {
+    /// Store the message's epoch durably, call [`ShardStateMachine::on_epoch_stored`], and submit the message
+    /// again.
     StoreEpoch,
     /// Respond immediately.
-    Answer(Ack),
-    /// Wait for pending appends, durably truncate the log after this entry, call [`Shard::cut`], and submit
-    /// the message again.
-    Cut(Seq),
+    Respond(AppendAck),
+    /// Wait for pending appends, durably truncate the log after this entry, call
+    /// [`ShardStateMachine::on_truncated`], and submit the message again.
+    Truncate(Seq),
     /// Append the entries from this index onward (possibly none) and pass them to
-    /// [`Shard::append_as_follower`]. When they are durable, call [`Shard::durable`] and respond with
-    /// [`Shard::acknowledge`].
+    /// [`ShardStateMachine::append_as_follower`]. When they are durable, call
+    /// [`ShardStateMachine::on_durable`] and respond with [`ShardStateMachine::build_ack`].
     Append(usize),
 }
 
 /// What the driver must do with an incoming snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotVerdict {
-    /// Replace the replica's data with the snapshot, then call [`Shard::installed`].
+    /// Replace the replica's data with the snapshot, then call [`ShardStateMachine::on_snapshot_installed`].
     Install,
     /// Skip the snapshot and respond that the replica already has the primary's entries up to this one.
-    Held(Seq),
+    AlreadyStored(Seq),
     /// Reject the snapshot, because the sender is not the current primary or the replica must not be replaced
     /// in this epoch.
-    Refused,
+    Rejected,
 }
 
 /// What the driver must do with a heartbeat for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatVerdict {
-    /// Store the heartbeat's epoch durably, call [`Shard::epoch_stored`], and submit the heartbeat again.
+    /// Store the heartbeat's epoch durably, call [`ShardStateMachine::on_epoch_stored`], and submit the
+    /// heartbeat again.
     StoreEpoch,
     /// The sender is the primary of the stored epoch.
     Accepted,
     /// The sender is not the primary of the stored epoch.
-    Refused,
+    Rejected,
 }
 
-impl Shard {
-    fn answer(&self, result: AckResult) -> Verdict {
-        Verdict::Answer(Ack {
+impl ShardStateMachine {
+    fn respond_with(&self, result: AckResult) -> AppendVerdict {
+        AppendVerdict::Respond(AppendAck {
             epoch: self.stored_epoch,
             result,
             durable: self.log.last(),
@@ -135,39 +137,39 @@ impl Shard {
     }
 
     /// Returns whether `from` is the primary of the stored epoch, and if so, becomes its follower.
-    fn accept_leader(&mut self, from: NodeId) -> bool {
-        let known = self.view.epoch == self.stored_epoch;
-        if known && (self.view.primary != Some(from) || !self.view.holds(self.node)) {
+    fn accept_primary(&mut self, from: NodeId) -> bool {
+        let is_view_current = self.view.epoch == self.stored_epoch;
+        if is_view_current && (self.view.primary != Some(from) || !self.view.has_replica(self.node)) {
             return false;
         }
-        if let Role::Follower(follower) = &self.role
+        if let RoleState::Follower(follower) = &self.role
             && follower.epoch == self.stored_epoch
         {
-            return follower.leader == from;
+            return follower.primary == from;
         }
-        self.retired = Retired::of(&self.role, &self.view).or(self.retired);
-        self.follow(from);
+        self.stepped_down = SteppedDownPrimary::from_role(&self.role, &self.view).or(self.stepped_down);
+        self.become_follower(from);
         true
     }
 
     /// Validates an append message against the local log and returns what the driver must do next.
-    pub fn receive(&mut self, from: NodeId, message: &Entries) -> Verdict {
+    pub fn on_append(&mut self, from: NodeId, message: &AppendMessage) -> AppendVerdict {
         if message.epoch > self.stored_epoch {
-            return Verdict::StoreEpoch;
+            return AppendVerdict::StoreEpoch;
         }
-        if message.epoch < self.stored_epoch || from == self.node || !self.accept_leader(from) {
-            return self.answer(AckResult::Stale);
+        if message.epoch < self.stored_epoch || from == self.node || !self.accept_primary(from) {
+            return self.respond_with(AckResult::Stale);
         }
         // The sender also has every committed entry. Skip them, because they may be trimmed here, in which
         // case their epochs are unknown.
-        let shared = message.epoch_start.max(self.committed);
-        if self.log.last().seq > shared
-            && self.log.epoch_at(shared.next()).is_none_or(|epoch| epoch < message.epoch)
+        let common_end = message.epoch_start.max(self.committed);
+        if self.log.last().seq > common_end
+            && self.log.epoch_at(common_end.next()).is_none_or(|epoch| epoch < message.epoch)
         {
-            return self.cut_verdict(shared);
+            return self.truncate_verdict(common_end);
         }
-        if !self.matches(message.previous) {
-            return self.answer(AckResult::Mismatch);
+        if !self.has_matching_entry(message.previous) {
+            return self.respond_with(AckResult::Mismatch);
         }
         let mut skip = 0;
         for entry in &message.entries {
@@ -175,21 +177,25 @@ impl Shard {
                 break;
             }
             if entry.seq > self.committed && self.log.epoch_at(entry.seq) != Some(entry.epoch) {
-                return self.cut_verdict(Seq(entry.seq.0 - 1));
+                return self.truncate_verdict(Seq(entry.seq.0 - 1));
             }
             skip += 1;
         }
-        self.verify(message);
-        Verdict::Append(skip)
+        self.record_verified(message);
+        AppendVerdict::Append(skip)
     }
 
-    fn cut_verdict(&self, after: Seq) -> Verdict {
+    fn truncate_verdict(&self, after: Seq) -> AppendVerdict {
         // Every replica that can become primary has all committed entries, so a sender that is missing some
         // is not a valid primary.
-        if after < self.committed { self.answer(AckResult::Failed) } else { Verdict::Cut(after) }
+        if after < self.committed {
+            self.respond_with(AckResult::Failed)
+        } else {
+            AppendVerdict::Truncate(after)
+        }
     }
 
-    fn matches(&self, previous: Position) -> bool {
+    fn has_matching_entry(&self, previous: LogPosition) -> bool {
         if previous.seq > self.log.last().seq {
             return false;
         }
@@ -200,52 +206,55 @@ impl Shard {
         self.log.epoch_at(previous.seq).is_none_or(|epoch| epoch == previous.epoch)
     }
 
-    fn verify(&mut self, message: &Entries) {
+    fn record_verified(&mut self, message: &AppendMessage) {
         let end = message.entries.last().map_or(message.previous.seq, |entry| entry.seq);
-        if let Role::Follower(follower) = &mut self.role {
+        if let RoleState::Follower(follower) = &mut self.role {
             follower.verified = follower.verified.max(end);
             follower.reconciled |= end >= message.epoch_start;
-            follower.leader_committed = follower.leader_committed.max(message.committed);
+            follower.primary_committed = follower.primary_committed.max(message.committed);
         }
         self.commit_as_follower();
     }
 
     pub(crate) fn commit_as_follower(&mut self) {
-        if let Role::Follower(follower) = &self.role {
-            let seq = follower.leader_committed.min(follower.verified).min(self.log.durable());
+        if let RoleState::Follower(follower) = &self.role {
+            let seq = follower.primary_committed.min(follower.verified).min(self.log.durable());
             self.commit(seq);
         }
     }
 
     /// Returns whether this follower has not yet confirmed that its log matches the primary's in this epoch.
     #[must_use]
-    pub fn awaits_primary(&self) -> bool {
-        matches!(&self.role, Role::Follower(follower) if follower.epoch == self.stored_epoch && !follower.reconciled)
+    pub fn needs_reconciliation(&self) -> bool {
+        matches!(&self.role, RoleState::Follower(follower) if follower.epoch == self.stored_epoch && !follower.reconciled)
     }
 
     /// Records entries that the driver has submitted to the WAL.
-    pub fn append_as_follower(&mut self, entries: &[Position]) {
+    pub fn append_as_follower(&mut self, entries: &[LogPosition]) {
         entries.iter().for_each(|entry| self.log.push(*entry));
     }
 
     /// Builds the response to an append message whose last entry is `end`. Call it once that entry is
     /// durable.
     #[must_use]
-    pub fn acknowledge(&self, epoch: Epoch, end: Position) -> Ack {
-        let holds = epoch == self.stored_epoch
+    pub fn build_ack(&self, epoch: Epoch, end: LogPosition) -> AppendAck {
+        let is_stored = epoch == self.stored_epoch
             && self.log.durable() >= end.seq
-            && self.log.epoch_at(end.seq).is_none_or(|found| found == end.epoch || end.seq <= self.committed);
-        Ack {
+            && self
+                .log
+                .epoch_at(end.seq)
+                .is_none_or(|stored| stored == end.epoch || end.seq <= self.committed);
+        AppendAck {
             epoch: self.stored_epoch,
-            result: if holds { AckResult::Ok } else { AckResult::Stale },
+            result: if is_stored { AckResult::Ok } else { AckResult::Stale },
             durable: end,
             committed: self.committed,
         }
     }
 
     /// Records that the log was truncated after the entry `after`.
-    pub fn cut(&mut self, after: Seq) {
-        self.log.cut(after);
+    pub fn on_truncated(&mut self, after: Seq) {
+        self.log.truncate(after);
     }
 
     /// Returns whether any appended entries are not durable yet.
@@ -262,25 +271,25 @@ impl Shard {
     /// it has acknowledged.
     #[must_use]
     pub fn validate_snapshot(&mut self, from: NodeId, epoch: Epoch, end: Seq) -> SnapshotVerdict {
-        if !self.joins() || epoch != self.stored_epoch || self.view.primary != Some(from) {
-            return SnapshotVerdict::Refused;
+        if !self.is_joining() || epoch != self.stored_epoch || self.view.primary != Some(from) {
+            return SnapshotVerdict::Rejected;
         }
-        if let Role::Follower(follower) = &self.role
+        if let RoleState::Follower(follower) = &self.role
             && follower.epoch == epoch
             && Seq(0) < end
             && end <= follower.verified
         {
-            return SnapshotVerdict::Held(follower.verified.min(self.log.durable()));
+            return SnapshotVerdict::AlreadyStored(follower.verified.min(self.log.durable()));
         }
-        if self.may_be_replaced() { SnapshotVerdict::Install } else { SnapshotVerdict::Refused }
+        if self.may_be_replaced() { SnapshotVerdict::Install } else { SnapshotVerdict::Rejected }
     }
 
     /// Records that a snapshot ending at `end` was installed. The default position means that the replica is
     /// now empty, for example after a failed installation.
-    pub fn installed(&mut self, end: Position) {
+    pub fn on_snapshot_installed(&mut self, end: LogPosition) {
         self.log.reset(end);
         self.committed = Seq(0);
-        if let Role::Follower(follower) = &mut self.role {
+        if let RoleState::Follower(follower) = &mut self.role {
             follower.verified = end.seq;
         }
         self.commit(end.seq);
@@ -288,7 +297,7 @@ impl Shard {
 
     /// Handles a heartbeat from `from`. `grant` is a read lease: the local time at which this replica sent
     /// the response that the heartbeat confirms, and the lease duration from that time, both in milliseconds.
-    pub fn heartbeat(
+    pub fn on_heartbeat(
         &mut self,
         now_ms: u64,
         from: NodeId,
@@ -299,14 +308,16 @@ impl Shard {
         if epoch > self.stored_epoch {
             return HeartbeatVerdict::StoreEpoch;
         }
-        if epoch < self.stored_epoch || from == self.node || !self.accept_leader(from) {
-            return HeartbeatVerdict::Refused;
+        if epoch < self.stored_epoch || from == self.node || !self.accept_primary(from) {
+            return HeartbeatVerdict::Rejected;
         }
-        self.foreign_answer_ms = Some(now_ms);
-        if let Role::Follower(follower) = &mut self.role {
-            follower.leader_committed = follower.leader_committed.max(committed);
-            if let Some((answered_ms, grant_ms)) = grant.filter(|(at, _)| *at >= self.grants_from_ms) {
-                follower.read_until_ms = follower.read_until_ms.max(answered_ms + grant_ms);
+        self.last_heartbeat_ack_ms = Some(now_ms);
+        if let RoleState::Follower(follower) = &mut self.role {
+            follower.primary_committed = follower.primary_committed.max(committed);
+            if let Some((ack_sent_ms, grant_ms)) =
+                grant.filter(|(ack_sent_ms, _)| *ack_sent_ms >= self.grants_from_ms)
+            {
+                follower.read_until_ms = follower.read_until_ms.max(ack_sent_ms + grant_ms);
             }
         }
         self.commit_as_follower();

@@ -8,33 +8,34 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::{Epoch, NodeId};
 
-use crate::primary::Primary;
-use crate::shard::{Action, Role, Shard, View};
+use crate::primary::PrimaryState;
+use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
 /// A follower's removal count resets after this many settle periods without a removal.
-const FLAPS_FORGOTTEN_AFTER: u64 = 300;
+const FLAP_TTL_SETTLE_PERIODS: u64 = 300;
 /// The settle period of a flapping follower doubles at most this many times.
-const MOST_HOLD_OFF: u32 = 4;
+const MAX_BACKOFF_EXPONENT: u32 = 4;
 
 /// For each follower, the number of recent removals from the in-sync set and the time of the last one.
 #[derive(Debug, Default)]
-pub(crate) struct Flaps(BTreeMap<NodeId, (u32, u64)>);
+pub(crate) struct FlapTracker(BTreeMap<NodeId, (u32, u64)>);
 
-impl Flaps {
-    pub(crate) fn removed(&mut self, node: NodeId, now_ms: u64, settle_ms: u64) {
-        let recent = self.recent(node, now_ms, settle_ms);
-        self.0.insert(node, (recent + 1, now_ms));
+impl FlapTracker {
+    pub(crate) fn record_removal(&mut self, node: NodeId, now_ms: u64, settle_ms: u64) {
+        let removals = self.recent_removals(node, now_ms, settle_ms);
+        self.0.insert(node, (removals + 1, now_ms));
     }
 
-    fn recent(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u32 {
-        let fresh = |at: u64| now_ms < at + settle_ms * FLAPS_FORGOTTEN_AFTER;
-        self.0.get(&node).filter(|(_, at)| fresh(*at)).map_or(0, |(count, _)| *count)
+    fn recent_removals(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u32 {
+        let is_recent = |removed_ms: u64| now_ms < removed_ms + settle_ms * FLAP_TTL_SETTLE_PERIODS;
+        self.0.get(&node).filter(|(_, removed_ms)| is_recent(*removed_ms)).map_or(0, |(count, _)| *count)
     }
 
     /// Returns how long a follower must keep up before it rejoins the in-sync set. The period doubles with
     /// each recent removal after the first.
     pub(crate) fn settle_ms(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u64 {
-        let doublings = self.recent(node, now_ms, settle_ms).saturating_sub(1).min(MOST_HOLD_OFF);
+        let doublings =
+            self.recent_removals(node, now_ms, settle_ms).saturating_sub(1).min(MAX_BACKOFF_EXPONENT);
         settle_ms << doublings
     }
 }
@@ -42,91 +43,93 @@ impl Flaps {
 /// The state of a primary that learned of its successor from that replica, before the new configuration
 /// arrived from the metadata service.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Retired {
+pub(crate) struct SteppedDownPrimary {
     /// The epoch in which it was the primary.
     epoch: Epoch,
     /// The time at which all leases from before its own tenure had expired.
     serve_after_ms: u64,
 }
 
-impl Retired {
+impl SteppedDownPrimary {
     /// Captures the state of a primary that is stepping down. Returns `None` for other roles and for a
     /// primary that never served.
-    pub(crate) fn of(role: &Role, view: &View) -> Option<Self> {
-        let Role::Primary(primary) = role else { return None };
-        let served = primary.reconciled && !primary.must_renew;
+    pub(crate) fn from_role(role: &RoleState, view: &ReplicaConfig) -> Option<Self> {
+        let RoleState::Primary(primary) = role else { return None };
+        let served = primary.reconciled && !primary.needs_new_epoch;
         served.then_some(Self { epoch: view.epoch, serve_after_ms: primary.serve_after_ms })
     }
 }
 
 /// A primary's knowledge of the leases that were granted before its tenure, and of their holders.
 #[derive(Debug)]
-pub(crate) struct Before {
+pub(crate) struct PriorLeases {
     /// The first and last epoch for which a lease release from the previous primary is valid.
-    told_of: (Epoch, Epoch),
+    release_epochs: (Epoch, Epoch),
     /// When the release arrived. From then on, the primary only has to consider the leases of the replicas in
     /// `unconfirmed`.
     released_ms: Option<u64>,
     /// Replicas that have not confirmed this tenure, and may still serve queries under an old lease. While
     /// they are in sync, they necessarily confirm it before any write is acknowledged.
-    unheard: BTreeSet<NodeId>,
+    unconfirmed: BTreeSet<NodeId>,
 }
 
-impl Before {
+impl PriorLeases {
     /// Creates the state for a tenure that begins with `view`. `previous` is the last configuration that this
     /// replica knew.
-    pub(crate) fn new(former: &View, view: &View) -> Self {
+    pub(crate) fn new(previous: &ReplicaConfig, view: &ReplicaConfig) -> Self {
         // The primary may have missed the epoch in which it was appointed; no other replica was primary then.
         // Any lease holder was in sync in that epoch, so it was in sync or joining in the epoch before.
-        let missed_one = former.epoch > Epoch(0) && former.epoch.0 + 2 == view.epoch.0;
+        let missed_one = previous.epoch > Epoch(0) && previous.epoch.0 + 2 == view.epoch.0;
         let earliest = if missed_one { Epoch(view.epoch.0 - 1) } else { view.epoch };
-        let led = |id: &&NodeId| former.primary != Some(**id);
-        let earlier = former.in_sync.iter().chain(&former.joining).filter(led).filter(|_| missed_one);
-        let unheard = earlier.chain(&view.in_sync).filter(|id| view.primary != Some(**id)).copied();
-        Self { told_of: (earliest, view.epoch), released_ms: None, unheard: unheard.collect() }
+        let was_not_primary = |id: &&NodeId| previous.primary != Some(**id);
+        let earlier =
+            previous.in_sync.iter().chain(&previous.joining).filter(was_not_primary).filter(|_| missed_one);
+        let unconfirmed = earlier.chain(&view.in_sync).filter(|id| view.primary != Some(**id)).copied();
+        Self { release_epochs: (earliest, view.epoch), released_ms: None, unconfirmed: unconfirmed.collect() }
     }
 
     /// Records that a replica has stored an epoch of this tenure.
-    pub(crate) fn heard(&mut self, node: NodeId) {
-        self.unheard.remove(&node);
+    pub(crate) fn record_confirmation(&mut self, node: NodeId) {
+        self.unconfirmed.remove(&node);
     }
 
     /// Removes the unconfirmed replicas that have left the in-sync set, and returns them with the time until
     /// which they may serve queries.
-    pub(crate) fn granted(&mut self, in_sync: &[NodeId], lease_ms: u64) -> Vec<(NodeId, u64)> {
+    pub(crate) fn take_removed_grants(&mut self, in_sync: &[NodeId], lease_ms: u64) -> Vec<(NodeId, u64)> {
         let Some(released_ms) = self.released_ms else { return Vec::new() };
-        let gone: Vec<NodeId> = self.unheard.iter().filter(|id| !in_sync.contains(id)).copied().collect();
-        self.unheard.retain(|id| in_sync.contains(id));
-        gone.into_iter().map(|id| (id, released_ms + lease_ms)).collect()
+        let removed: Vec<NodeId> =
+            self.unconfirmed.iter().filter(|id| !in_sync.contains(id)).copied().collect();
+        self.unconfirmed.retain(|id| in_sync.contains(id));
+        removed.into_iter().map(|id| (id, released_ms + lease_ms)).collect()
     }
 }
 
-impl Shard {
+impl ShardStateMachine {
     /// Prepares for a shutdown. A primary proposes a successor from the next tick on. A follower stops
     /// serving queries and requests its removal from the in-sync set. Both keep accepting entries.
     pub fn resign(&mut self) {
         self.resigning = true;
     }
 
-    /// Reverts [`Shard::resign`], unless the WAL has failed.
+    /// Reverts [`ShardStateMachine::resign`], unless the WAL has failed.
     ///
     /// Once the primary has learned that this replica is leaving, it no longer waits for the replica's read
     /// leases. Existing leases and leases in transit are therefore void. Only a lease that is based on a
     /// heartbeat response sent after `now_ms` is valid, because that response no longer has the leaving flag.
-    pub fn stay(&mut self, now_ms: u64) {
+    pub fn cancel_resignation(&mut self, now_ms: u64) {
         if !self.resigning || self.log_failed {
             return;
         }
         self.resigning = false;
         self.grants_from_ms = now_ms + 1;
-        if let Role::Follower(follower) = &mut self.role {
+        if let RoleState::Follower(follower) = &mut self.role {
             follower.read_until_ms = 0;
         }
     }
 
     /// Records that the WAL accepts no more entries until the process restarts. The replica rejects writes
     /// and resigns.
-    pub fn log_failed(&mut self) {
+    pub fn on_log_failed(&mut self) {
         self.log_failed = true;
         self.resigning = true;
     }
@@ -136,44 +139,45 @@ impl Shard {
     #[must_use]
     pub fn is_resigning(&self) -> bool {
         let members = self.view.in_sync.len();
-        let least = if matches!(self.role, Role::Primary(_)) { 1 } else { self.min_insync };
-        self.resigning && self.view.in_sync.contains(&self.node) && members > least
+        let min_members = if matches!(self.role, RoleState::Primary(_)) { 1 } else { self.min_insync };
+        self.resigning && self.view.in_sync.contains(&self.node) && members > min_members
     }
 
     /// Returns whether this replica sets the leaving flag in its heartbeat responses.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        self.resigning && !matches!(self.role, Role::Primary(_))
+        self.resigning && !matches!(self.role, RoleState::Primary(_))
     }
 
     /// Returns a configuration with a different primary, if this primary should step down and an eligible
     /// successor exists.
-    pub(crate) fn succession(&self, now_ms: u64) -> Option<View> {
-        let Role::Primary(primary) = &self.role else { return None };
+    pub(crate) fn successor_config(&self, now_ms: u64) -> Option<ReplicaConfig> {
+        let RoleState::Primary(primary) = &self.role else { return None };
         let timing = self.timing;
-        let waits = primary.marks.appended_ms(self.log.durable().next());
-        let stuck = waits.is_some_and(|at| now_ms > at + timing.follower_timeout_ms);
-        let slow = stuck || primary.disk.is_slow(now_ms, timing.follower_timeout_ms);
-        let far = self.is_far(primary, now_ms);
-        if !self.resigning && !slow && !far {
+        let oldest_pending_ms = primary.append_times.appended_ms(self.log.durable().next());
+        let stuck =
+            oldest_pending_ms.is_some_and(|appended_ms| now_ms > appended_ms + timing.follower_timeout_ms);
+        let slow = stuck || primary.disk_latency.is_slow(now_ms, timing.follower_timeout_ms);
+        let is_link_slow = self.is_reported_slow(primary, now_ms);
+        if !self.resigning && !slow && !is_link_slow {
             return None;
         }
-        let fit = |id: &&NodeId| {
+        let is_eligible = |id: &&NodeId| {
             primary.peers.get(*id).is_some_and(|peer| {
                 let leased =
-                    peer.answered.is_some_and(|answered| now_ms < answered.sent_ms + timing.lease_ms);
-                let failing = peer.is_failing(now_ms, &primary.marks, timing.follower_timeout_ms);
+                    peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
+                let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
                 // A handover does not help if all disks are slow.
-                let ahead = self.resigning || far || peer.matched > self.log.durable();
-                let quick = self.resigning || !peer.is_slow(now_ms, timing.follower_timeout_ms);
-                leased && ahead && quick && !failing
+                let ahead = self.resigning || is_link_slow || peer.matched > self.log.durable();
+                let is_fast = self.resigning || !peer.is_slow(now_ms, timing.follower_timeout_ms);
+                leased && ahead && is_fast && !failing
             })
         };
         let members = self.view.in_sync.iter().filter(|id| **id != self.node);
         let matched = |id: &&NodeId| primary.peers.get(*id).map(|peer| peer.matched);
-        let successor = members.clone().filter(fit).max_by_key(matched)?;
+        let successor = members.clone().filter(is_eligible).max_by_key(matched)?;
         let others: Vec<NodeId> = members.copied().collect();
-        let mut proposed = View { primary: Some(*successor), ..self.view.clone() };
+        let mut proposed = ReplicaConfig { primary: Some(*successor), ..self.view.clone() };
         if others.len() >= self.min_insync {
             proposed.in_sync = others;
             proposed.joining.push(self.node);
@@ -186,15 +190,16 @@ impl Shard {
 
     /// Returns whether every in-sync follower reports that this primary's node is slow while some other node
     /// is fast.
-    fn is_far(&self, primary: &Primary, now_ms: u64) -> bool {
-        let says_so = |id: &NodeId| {
+    fn is_reported_slow(&self, primary: &PrimaryState, now_ms: u64) -> bool {
+        let reports_slow = |id: &NodeId| {
             primary.peers.get(id).is_some_and(|peer| {
-                let recent = peer.answered.is_some_and(|last| now_ms < last.sent_ms + self.timing.lease_ms);
-                recent && peer.finds_slow
+                let recent =
+                    peer.last_heartbeat.is_some_and(|last| now_ms < last.sent_ms + self.timing.lease_ms);
+                recent && peer.reports_slow
             })
         };
         let mut others = self.view.in_sync.iter().filter(|id| **id != self.node);
-        self.view.in_sync.len() > 1 && others.all(says_so)
+        self.view.in_sync.len() > 1 && others.all(reports_slow)
     }
 
     /// Called before adopting the configuration `next`. If it names a different primary, notifies that
@@ -203,54 +208,54 @@ impl Shard {
     /// It is safe if this replica stops serving now, had already waited for its predecessors' leases, and
     /// every read lease that it granted has expired or belongs to a replica that stays in sync. Such a
     /// replica must follow the new primary before any write is acknowledged.
-    pub(crate) fn release(&mut self, now_ms: u64, next: &View) {
-        let retired = self.retired.take();
-        let (epoch, served) = match (&self.role, retired) {
-            (Role::Primary(primary), _) => (self.view.epoch, primary.is_serving(now_ms)),
-            (_, Some(retired)) => (retired.epoch, now_ms >= retired.serve_after_ms),
+    pub(crate) fn release_leases(&mut self, now_ms: u64, next: &ReplicaConfig) {
+        let stepped_down = self.stepped_down.take();
+        let (epoch, served) = match (&self.role, stepped_down) {
+            (RoleState::Primary(primary), _) => (self.view.epoch, primary.is_serving(now_ms)),
+            (_, Some(stepped_down)) => (stepped_down.epoch, now_ms >= stepped_down.serve_after_ms),
             _ => return,
         };
         let Some(successor) = next.primary.filter(|successor| *successor != self.node) else { return };
         let drift_ms = self.timing.grace_ms.saturating_sub(self.timing.lease_ms);
-        let over =
+        let is_safe =
             |(peer, until_ms): (&NodeId, &u64)| *until_ms + drift_ms <= now_ms || next.in_sync.contains(peer);
-        let follows = next.epoch.0 == epoch.0 + 1;
-        if follows && served && self.granted_until_ms.iter().all(over) {
-            self.actions.push(Action::Release(successor, next.epoch));
+        let is_next_epoch = next.epoch.0 == epoch.0 + 1;
+        if is_next_epoch && served && self.granted_until_ms.iter().all(is_safe) {
+            self.actions.push(ReplicaAction::Release(successor, next.epoch));
         }
     }
 
     /// Handles the previous primary's notification that this replica, the primary of `epoch`, need not wait
     /// for older leases.
-    pub fn released(&mut self, now_ms: u64, epoch: Epoch) {
+    pub fn on_leases_released(&mut self, now_ms: u64, epoch: Epoch) {
         // Before a restart, this node may have been the primary in that epoch and granted leases that it no
         // longer knows about.
         if epoch > self.boot_epoch {
-            self.released = self.released.max(epoch);
+            self.released_epoch = self.released_epoch.max(epoch);
         }
-        self.use_release(now_ms);
+        self.apply_release(now_ms);
     }
 
     /// Ends the grace period if the leases from before this tenure have been released.
-    pub(crate) fn use_release(&mut self, now_ms: u64) {
-        let Role::Primary(primary) = &mut self.role else { return };
-        let (earliest, latest) = primary.before.told_of;
-        let is_told = earliest <= self.released && self.released <= latest;
-        if is_told && primary.before.released_ms.is_none() {
-            primary.before.released_ms = Some(now_ms);
+    pub(crate) fn apply_release(&mut self, now_ms: u64) {
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        let (earliest, latest) = primary.prior_leases.release_epochs;
+        let is_released = earliest <= self.released_epoch && self.released_epoch <= latest;
+        if is_released && primary.prior_leases.released_ms.is_none() {
+            primary.prior_leases.released_ms = Some(now_ms);
             primary.serve_after_ms = primary.serve_after_ms.min(now_ms);
-            self.hold_for_removed(now_ms);
-            self.advance(now_ms);
+            self.delay_acks_for_removed(now_ms);
+            self.advance_commit(now_ms);
         }
     }
 
     /// Returns whether this primary needs heartbeat responses before it can serve or acknowledge writes. If
     /// so, the driver should send heartbeats early.
     #[must_use]
-    pub fn awaits_lease(&self, now_ms: u64) -> bool {
-        let Role::Primary(primary) = &self.role else { return false };
-        let lapsed = now_ms >= primary.lease_until_ms(&self.view, self.node, self.timing.lease_ms);
-        !primary.must_renew && (lapsed || primary.holds_acks(now_ms))
+    pub fn is_waiting_for_lease(&self, now_ms: u64) -> bool {
+        let RoleState::Primary(primary) = &self.role else { return false };
+        let is_expired = now_ms >= primary.lease_until_ms(&self.view, self.node, self.timing.lease_ms);
+        !primary.needs_new_epoch && (is_expired || primary.is_delaying_acks(now_ms))
     }
 }
 
@@ -259,15 +264,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_follower_that_flaps_waits_longer_each_time_and_is_forgiven() {
-        let mut flaps = Flaps::default();
+    fn flap_backoff_doubles_and_expires() {
+        let mut flaps = FlapTracker::default();
         let node = NodeId(1);
-        let mut waits = Vec::new();
-        for at in 1..8 {
-            flaps.removed(node, at * 1_000, 100);
-            waits.push(flaps.settle_ms(node, at * 1_000, 100));
+        let mut oldest_pending_ms = Vec::new();
+        for second in 1..8 {
+            flaps.record_removal(node, second * 1_000, 100);
+            oldest_pending_ms.push(flaps.settle_ms(node, second * 1_000, 100));
         }
-        assert_eq!(waits, [100, 200, 400, 800, 1_600, 1_600, 1_600]);
+        assert_eq!(oldest_pending_ms, [100, 200, 400, 800, 1_600, 1_600, 1_600]);
         assert_eq!(flaps.settle_ms(node, 7_000 + 30_000, 100), 100);
         assert_eq!(flaps.settle_ms(NodeId(2), 7_000, 100), 100);
     }

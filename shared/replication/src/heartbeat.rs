@@ -8,57 +8,57 @@
 use std::collections::VecDeque;
 
 /// Number of heartbeats or acks to track. Anything beyond this is older than the longest lease.
-const REMEMBERED: usize = 64;
+const HISTORY_LEN: usize = 64;
 
 /// The header of one heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pulse {
+pub struct HeartbeatHeader {
     /// Random ID of the sender's process. Heartbeat numbers are only meaningful within one session.
     pub session: u64,
     /// Sequence number of the heartbeat, starting at 1.
     pub number: u64,
     /// The newest heartbeat for which the sender has received an ack, or 0 if none.
-    pub answered: u64,
+    pub last_acked: u64,
     /// Session ID of the process that sent that ack, or 0 if unknown. This is needed because a restarted
     /// receiver may ack a duplicate of the heartbeat again, at a later time.
-    pub answered_by: u64,
+    pub acked_by: u64,
 }
 
 /// The sender's heartbeat state for one peer.
 #[derive(Debug)]
-pub struct Pulses {
+pub struct HeartbeatSender {
     session: u64,
-    next: u64,
+    next_number: u64,
     sent: VecDeque<(u64, u64)>,
-    answered: u64,
-    answered_by: u64,
+    last_acked: u64,
+    acked_by: u64,
 }
 
-impl Pulses {
+impl HeartbeatSender {
     /// Creates a sender. `session` is the random ID that the process chose at startup.
     #[must_use]
     pub fn new(session: u64) -> Self {
-        Self { session, next: 1, sent: VecDeque::new(), answered: 0, answered_by: 0 }
+        Self { session, next_number: 1, sent: VecDeque::new(), last_acked: 0, acked_by: 0 }
     }
 
     /// Returns the header for a heartbeat that is sent at `now_ms`.
-    pub fn send(&mut self, now_ms: u64) -> Pulse {
-        let number = self.next;
-        self.next += 1;
+    pub fn send(&mut self, now_ms: u64) -> HeartbeatHeader {
+        let number = self.next_number;
+        self.next_number += 1;
         self.sent.push_back((number, now_ms));
-        if self.sent.len() > REMEMBERED {
+        if self.sent.len() > HISTORY_LEN {
             self.sent.pop_front();
         }
-        let Self { session, answered, answered_by, .. } = *self;
-        Pulse { session, number, answered, answered_by }
+        let Self { session, last_acked, acked_by, .. } = *self;
+        HeartbeatHeader { session, number, last_acked, acked_by }
     }
 
     /// Records an ack for heartbeat `number`, and returns when that heartbeat was sent if it is still
     /// tracked.
-    pub fn answered(&mut self, number: u64, by: u64) -> Option<u64> {
+    pub fn record_ack(&mut self, number: u64, responder_session: u64) -> Option<u64> {
         let sent_ms = self.sent.iter().find(|(sent, _)| *sent == number)?.1;
-        if number > self.answered {
-            (self.answered, self.answered_by) = (number, by);
+        if number > self.last_acked {
+            (self.last_acked, self.acked_by) = (number, responder_session);
         }
         Some(sent_ms)
     }
@@ -66,28 +66,37 @@ impl Pulses {
 
 /// The receiver's heartbeat state for one peer.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct HeartbeatReceiver {
     session: u64,
-    answers: VecDeque<(u64, u64)>,
+    acks: VecDeque<(u64, u64)>,
 }
 
-impl Answers {
+impl HeartbeatReceiver {
     /// Records that this process acks a heartbeat at `now_ms`. Returns the send time of the earlier ack that
     /// the heartbeat confirms, if this process (`local_session`) sent it.
-    pub fn answer(&mut self, pulse: Pulse, now_ms: u64, own: u64) -> Option<u64> {
-        if pulse.session != self.session {
-            self.session = pulse.session;
-            self.answers.clear();
+    pub fn record_heartbeat(
+        &mut self,
+        header: HeartbeatHeader,
+        now_ms: u64,
+        local_session: u64,
+    ) -> Option<u64> {
+        if header.session != self.session {
+            self.session = header.session;
+            self.acks.clear();
         }
-        let confirmed = self.answers.iter().find(|(number, _)| *number == pulse.answered).map(|(_, at)| *at);
+        let confirmed = self
+            .acks
+            .iter()
+            .find(|(number, _)| *number == header.last_acked)
+            .map(|(_, ack_sent_ms)| *ack_sent_ms);
         // A duplicate heartbeat must not advance the recorded time of its ack.
-        if self.answers.back().is_none_or(|(number, _)| *number < pulse.number) {
-            self.answers.push_back((pulse.number, now_ms));
+        if self.acks.back().is_none_or(|(number, _)| *number < header.number) {
+            self.acks.push_back((header.number, now_ms));
         }
-        if self.answers.len() > REMEMBERED {
-            self.answers.pop_front();
+        if self.acks.len() > HISTORY_LEN {
+            self.acks.pop_front();
         }
-        confirmed.filter(|_| [0, own].contains(&pulse.answered_by))
+        confirmed.filter(|_| [0, local_session].contains(&header.acked_by))
     }
 }
 
@@ -96,27 +105,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_confirmed_by_a_later_heartbeat() {
-        let (mut sender, mut receiver) = (Pulses::new(7), Answers::default());
+    fn later_heartbeat_confirms_ack() {
+        let (mut sender, mut receiver) = (HeartbeatSender::new(7), HeartbeatReceiver::default());
         let first = sender.send(100);
-        assert_eq!(receiver.answer(first, 1_010, 8), None);
-        assert_eq!(sender.answered(first.number, 8), Some(100));
+        assert_eq!(receiver.record_heartbeat(first, 1_010, 8), None);
+        assert_eq!(sender.record_ack(first.number, 8), Some(100));
         let second = sender.send(200);
-        assert_eq!(receiver.answer(second, 9_000, 8), Some(1_010), "however late the second one comes");
-        assert_eq!(sender.answered(99, 8), None);
+        assert_eq!(
+            receiver.record_heartbeat(second, 9_000, 8),
+            Some(1_010),
+            "the result does not depend on the delay of the second heartbeat"
+        );
+        assert_eq!(sender.record_ack(99, 8), None);
         // The receiver restarts and gets a duplicate of the first heartbeat.
-        let mut next = Answers::default();
-        next.answer(first, 9_100, 9);
-        assert_eq!(sender.answered(first.number, 9), Some(100));
-        assert_eq!(next.answer(sender.send(300), 9_200, 9), None);
+        let mut restarted = HeartbeatReceiver::default();
+        restarted.record_heartbeat(first, 9_100, 9);
+        assert_eq!(sender.record_ack(first.number, 9), Some(100));
+        assert_eq!(restarted.record_heartbeat(sender.send(300), 9_200, 9), None);
     }
 
     #[test]
-    fn numbers_of_a_former_process_mean_nothing() {
-        let mut receiver = Answers::default();
-        receiver.answer(Pulse { session: 1, number: 1, answered: 0, answered_by: 0 }, 10, 8);
+    fn ignores_numbers_from_previous_session() {
+        let mut receiver = HeartbeatReceiver::default();
+        receiver.record_heartbeat(
+            HeartbeatHeader { session: 1, number: 1, last_acked: 0, acked_by: 0 },
+            10,
+            8,
+        );
         assert_eq!(
-            receiver.answer(Pulse { session: 2, number: 2, answered: 1, answered_by: 8 }, 20, 8),
+            receiver.record_heartbeat(
+                HeartbeatHeader { session: 2, number: 2, last_acked: 1, acked_by: 8 },
+                20,
+                8
+            ),
             None
         );
     }

@@ -2,12 +2,12 @@
 
 use tricord_model::{Epoch, NodeId, Seq};
 
-use crate::progress::Answered;
-use crate::shard::{Role, Shard};
+use crate::progress::AckedHeartbeat;
+use crate::shard::{RoleState, ShardStateMachine};
 
 /// A replica's response to a heartbeat that it accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatAck {
     /// Sequence number of the heartbeat.
     pub number: u64,
     /// When the heartbeat was sent, in milliseconds.
@@ -15,33 +15,41 @@ pub struct HeartbeatAnswer {
     /// The replica is shutting down and serves no more queries, even if it still holds a read lease.
     pub leaving: bool,
     /// The replica has not yet compared its log with the primary's in this epoch, for example because it just
-    /// restarted. It serves no queries until it has ([`Shard::awaits_primary`]).
-    pub awaits: bool,
-    /// The replica observes that this node is slow while another node is fast ([`crate::Links::finds_slow`]).
-    pub finds_slow: bool,
+    /// restarted. It serves no queries until it has ([`ShardStateMachine::needs_reconciliation`]).
+    pub needs_reconciliation: bool,
+    /// The replica observes that this node is slow while another node is fast
+    /// ([`crate::PeerLatencies::is_peer_slow`]).
+    pub reports_slow: bool,
 }
 
-impl Shard {
+impl ShardStateMachine {
     /// Returns this shard's part of a heartbeat to `to` that confirms the ack of heartbeat `last_acked`: the
     /// epoch, the last committed entry and a read lease in milliseconds. The lease starts at the time at
     /// which `to` sent that ack.
-    pub fn heartbeat_to(&mut self, now_ms: u64, to: NodeId, answered: u64) -> Option<(Epoch, Seq, u64)> {
+    pub fn prepare_heartbeat(
+        &mut self,
+        now_ms: u64,
+        to: NodeId,
+        last_acked: u64,
+    ) -> Option<(Epoch, Seq, u64)> {
         let (epoch, committed) = (self.view.epoch, self.committed);
         let (node, lease_ms) = (self.node, self.timing.lease_ms);
-        let current = epoch == self.stored_epoch;
-        let Role::Primary(primary) = &mut self.role else { return None };
-        if !current || primary.must_renew {
+        let is_current = epoch == self.stored_epoch;
+        let RoleState::Primary(primary) = &mut self.role else { return None };
+        if !is_current || primary.needs_new_epoch {
             return None;
         }
         let lease_until_ms = primary.lease_until_ms(&self.view, node, lease_ms);
-        let grants = primary.is_serving(now_ms) && now_ms < lease_until_ms && self.view.in_sync.contains(&to);
+        let can_grant =
+            primary.is_serving(now_ms) && now_ms < lease_until_ms && self.view.in_sync.contains(&to);
         let Some(peer) = primary.peers.get(&to) else {
             // The replica was removed, and this heartbeat informs it. Write acknowledgements wait until it
             // responds or its lease expires.
             return self.granted_until_ms.contains_key(&to).then_some((epoch, committed, 0));
         };
-        let grants = grants && !peer.leaving;
-        let confirmed = peer.answered.filter(|last| last.number == answered && grants && answered > 0);
+        let can_grant = can_grant && !peer.leaving;
+        let confirmed =
+            peer.last_heartbeat.filter(|last| last.number == last_acked && can_grant && last_acked > 0);
         let grant_ms = confirmed.map_or(0, |last| lease_until_ms.saturating_sub(last.received_ms));
         if grant_ms > 0 {
             let until_ms = self.granted_until_ms.entry(to).or_default();
@@ -51,50 +59,50 @@ impl Shard {
     }
 
     /// Handles the response to a heartbeat that `from` accepted for this shard.
-    pub fn heartbeat_answered(&mut self, now_ms: u64, from: NodeId, answer: HeartbeatAnswer) {
-        let HeartbeatAnswer { number, sent_ms, leaving, awaits, finds_slow } = answer;
-        let Role::Primary(primary) = &mut self.role else { return };
-        if sent_ms < primary.tenure_ms {
+    pub fn on_heartbeat_ack(&mut self, now_ms: u64, from: NodeId, ack: HeartbeatAck) {
+        let HeartbeatAck { number, sent_ms, leaving, needs_reconciliation, reports_slow } = ack;
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        if sent_ms < primary.tenure_start_ms {
             return;
         }
-        primary.before.heard(from);
+        primary.prior_leases.record_confirmation(from);
         if let Some(peer) = primary.peers.get_mut(&from)
-            && peer.answered.is_none_or(|last| last.number < number)
+            && peer.last_heartbeat.is_none_or(|last| last.number < number)
         {
-            let answered = Answered { number, sent_ms, received_ms: now_ms };
-            peer.answered(answered, self.timing.follower_timeout_ms);
+            let acked = AckedHeartbeat { number, sent_ms, received_ms: now_ms };
+            peer.record_heartbeat(acked, self.timing.follower_timeout_ms);
             peer.leaving = leaving;
-            peer.finds_slow = finds_slow;
-            if awaits && peer.ticket.is_none() && !peer.announce {
+            peer.reports_slow = reports_slow;
+            if needs_reconciliation && peer.ticket.is_none() && !peer.needs_probe {
                 // The replica reconciled before it restarted. Without a new write, it would get no message to
                 // reconcile with again.
-                peer.announce = true;
-                peer.announced_ms = now_ms;
+                peer.needs_probe = true;
+                peer.probe_since_ms = now_ms;
             }
             if leaving {
                 self.granted_until_ms.remove(&from);
             }
         }
-        self.advance(now_ms);
+        self.advance_commit(now_ms);
     }
 
     /// Handles a report that `from` has stored the epoch `stored`. If that is the current epoch or a later
     /// one and the replica is not in sync, it no longer serves queries, so write acknowledgements stop
     /// waiting for its lease.
-    pub fn peer_stored(&mut self, now_ms: u64, from: NodeId, stored: Epoch) {
-        let Role::Primary(primary) = &mut self.role else { return };
-        let is_over = stored >= self.view.epoch && !self.view.in_sync.contains(&from);
-        if is_over && self.granted_until_ms.remove(&from).is_some() {
+    pub fn on_peer_epoch_stored(&mut self, now_ms: u64, from: NodeId, stored: Epoch) {
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        let is_lease_revoked = stored >= self.view.epoch && !self.view.in_sync.contains(&from);
+        if is_lease_revoked && self.granted_until_ms.remove(&from).is_some() {
             primary.hold_acks_until_ms = 0;
-            self.hold_for_removed(now_ms);
-            self.advance(now_ms);
+            self.delay_acks_for_removed(now_ms);
+            self.advance_commit(now_ms);
         }
     }
 
     /// Returns the nodes to which this primary sends heartbeats: the other replicas, and removed replicas
     /// that may still hold a read lease.
-    pub fn heartbeats_to(&self) -> impl Iterator<Item = NodeId> {
-        let is_primary = matches!(self.role, Role::Primary(_));
+    pub fn heartbeat_targets(&self) -> impl Iterator<Item = NodeId> {
+        let is_primary = matches!(self.role, RoleState::Primary(_));
         let replicas = self.view.in_sync.iter().chain(&self.view.joining);
         let all = replicas.chain(self.granted_until_ms.keys()).copied();
         all.filter(move |peer| is_primary && *peer != self.node)

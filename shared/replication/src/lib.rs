@@ -5,17 +5,17 @@
 //! committed when it is durable on every in-sync replica.
 //!
 //! This crate has no clock, randomness or I/O. Times are arguments, in milliseconds of the node's monotonic
-//! clock, and required side effects are returned as [`Action`]s and verdicts. The code that performs them is
-//! called the driver. The data node is one driver, with real storage and networking. The simulator in
+//! clock, and required side effects are returned as [`ReplicaAction`]s and verdicts. The code that performs
+//! them is called the driver. The data node is one driver, with real storage and networking. The simulator in
 //! `metadata/tests/simulation` is another, with the real placement logic and random faults.
 //!
 //! These rules protect acknowledged entries:
-//! - A replica stores an epoch before it responds under it ([`Shard::epoch_stored`]), and rejects older
-//!   epochs.
+//! - A replica stores an epoch before it responds under it ([`ShardStateMachine::on_epoch_stored`]), and
+//!   rejects older epochs.
 //! - `(epoch, sequence)` identifies an entry. A primary that restarts therefore requests a new epoch before
 //!   it appends, unless it is the only replica.
 //! - A replica truncates entries of older epochs that follow the start of the current epoch
-//!   ([`Verdict::Cut`]).
+//!   ([`AppendVerdict::Truncate`]).
 //! - A replica discards entries that it may have acknowledged only under a later epoch (see `resync`).
 //! - While the outcome of a change to the in-sync set is unknown, acknowledgements and leases require both
 //!   the old and the new set.
@@ -35,12 +35,15 @@ mod propose;
 mod resync;
 mod shard;
 
-pub use follower::{Ack, AckResult, Entries, HeartbeatVerdict, SnapshotVerdict, Verdict};
-pub use heartbeat::{Answers, Pulse, Pulses};
-pub use leases::HeartbeatAnswer;
-pub use log::{OlderEpochs, Position};
-pub use pace::Links;
-pub use primary::{Plan, Refusal};
+pub use follower::{AckResult, AppendAck, AppendMessage, AppendVerdict, HeartbeatVerdict, SnapshotVerdict};
+pub use heartbeat::{HeartbeatHeader, HeartbeatReceiver, HeartbeatSender};
+pub use leases::HeartbeatAck;
+pub use log::{EpochLookup, LogPosition};
+pub use pace::PeerLatencies;
+pub use primary::{SendPlan, WriteRejection};
 pub use propose::ProposalOutcome;
-pub use resync::Renewal;
-pub use shard::{Action, Boot, RoleName, Shard, Status, Timing, View};
+pub use resync::ResyncAction;
+pub use shard::{
+    BootState, ReplicaAction, ReplicaConfig, ReplicaRole, ReplicaSummary, ReplicationTiming,
+    ShardStateMachine,
+};

@@ -5,7 +5,7 @@ use tricord_model::{Epoch, Seq};
 
 /// The sequence number and epoch of a log entry. The default value is the position before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Position {
+pub struct LogPosition {
     /// Sequence number of the entry.
     pub seq: Seq,
     /// Epoch of the primary that created the entry.
@@ -13,7 +13,7 @@ pub struct Position {
 }
 
 /// Looks up the epochs of entries that were written before this process started and are still in the WAL.
-pub trait OlderEpochs: Send {
+pub trait EpochLookup: Send {
     /// Returns the epoch of an entry, or `None` if the entry never existed or was trimmed. A trimmed entry
     /// was committed.
     fn epoch_at(&self, seq: Seq) -> Option<Epoch>;
@@ -21,22 +21,22 @@ pub trait OlderEpochs: Send {
 
 /// Tracks the end of the log and the epochs of its entries.
 pub(crate) struct LogIndex {
-    older: Box<dyn OlderEpochs>,
+    older: Box<dyn EpochLookup>,
     /// Entries after this one are described by `runs`.
-    base: Position,
+    base: LogPosition,
     /// The first sequence number and the epoch of each run of entries with the same epoch, in ascending
     /// order.
     runs: Vec<(Seq, Epoch)>,
-    last: Position,
+    last: LogPosition,
     durable: Seq,
 }
 
 impl LogIndex {
-    pub(crate) fn new(end: Position, older: Box<dyn OlderEpochs>) -> Self {
+    pub(crate) fn new(end: LogPosition, older: Box<dyn EpochLookup>) -> Self {
         Self { older, base: end, runs: Vec::new(), last: end, durable: end.seq }
     }
 
-    pub(crate) fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> LogPosition {
         self.last
     }
 
@@ -44,7 +44,7 @@ impl LogIndex {
         self.durable
     }
 
-    pub(crate) fn push(&mut self, entry: Position) {
+    pub(crate) fn push(&mut self, entry: LogPosition) {
         if self.runs.last().map_or(self.base.epoch, |run| run.1) != entry.epoch {
             self.runs.push((entry.seq, entry.epoch));
         }
@@ -56,13 +56,13 @@ impl LogIndex {
     }
 
     /// Removes all entries that follow `after`.
-    pub(crate) fn cut(&mut self, after: Seq) {
+    pub(crate) fn truncate(&mut self, after: Seq) {
         if after >= self.last.seq {
             return;
         }
         let epoch = self.epoch_at(after).unwrap_or_default();
         self.runs.retain(|run| run.0 <= after);
-        self.last = Position { seq: after, epoch };
+        self.last = LogPosition { seq: after, epoch };
         self.durable = self.durable.min(after);
         if after < self.base.seq {
             self.base = self.last;
@@ -70,7 +70,7 @@ impl LogIndex {
     }
 
     /// Restarts the index at the end of a snapshot.
-    pub(crate) fn reset(&mut self, end: Position) {
+    pub(crate) fn reset(&mut self, end: LogPosition) {
         self.base = end;
         self.runs.clear();
         self.last = end;
@@ -99,25 +99,25 @@ impl LogIndex {
 mod tests {
     use super::*;
 
-    struct Disk;
-    impl OlderEpochs for Disk {
+    struct FakeDisk;
+    impl EpochLookup for FakeDisk {
         fn epoch_at(&self, seq: Seq) -> Option<Epoch> {
             (seq.0 >= 3).then_some(Epoch(1))
         }
     }
 
     #[test]
-    fn epochs_are_found_on_disk_at_the_base_and_in_runs() {
-        let at = |seq, epoch| Position { seq: Seq(seq), epoch: Epoch(epoch) };
-        let mut log = LogIndex::new(at(5, 2), Box::new(Disk));
-        log.push(at(6, 2));
-        log.push(at(7, 4));
-        log.push(at(8, 4));
+    fn finds_epochs_on_disk_at_base_and_in_runs() {
+        let position = |seq, epoch| LogPosition { seq: Seq(seq), epoch: Epoch(epoch) };
+        let mut log = LogIndex::new(position(5, 2), Box::new(FakeDisk));
+        log.push(position(6, 2));
+        log.push(position(7, 4));
+        log.push(position(8, 4));
         let epochs: Vec<_> = (0..10).map(|seq| log.epoch_at(Seq(seq)).map(|epoch| epoch.0)).collect();
         assert_eq!(epochs, [Some(0), None, None, Some(1), Some(1), Some(2), Some(2), Some(4), Some(4), None]);
-        log.cut(Seq(6));
-        assert_eq!((log.last(), log.epoch_at(Seq(7))), (at(6, 2), None));
-        log.cut(Seq(4));
-        assert_eq!((log.last(), log.durable()), (at(4, 1), Seq(4)));
+        log.truncate(Seq(6));
+        assert_eq!((log.last(), log.epoch_at(Seq(7))), (position(6, 2), None));
+        log.truncate(Seq(4));
+        assert_eq!((log.last(), log.durable()), (position(4, 1), Seq(4)));
     }
 }

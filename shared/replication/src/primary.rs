@@ -5,88 +5,94 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Epoch, NodeId, Seq};
 
-use crate::follower::{Ack, AckResult};
-use crate::handover::Before;
-use crate::log::Position;
-use crate::pace::Pace;
-use crate::progress::{Marks, Progress};
-use crate::propose::{MAX_JOIN_LAG, Proposals};
-use crate::shard::{Action, Role, Shard, View};
+use crate::follower::{AckResult, AppendAck};
+use crate::handover::PriorLeases;
+use crate::log::LogPosition;
+use crate::pace::SlownessDetector;
+use crate::progress::{AppendTimes, PeerProgress};
+use crate::propose::{MAX_JOIN_LAG, ProposalState};
+use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
 /// A primary's state for one tenure: the uninterrupted time for which a replica is the primary, which may
 /// span several epochs.
 #[derive(Debug)]
-pub(crate) struct Primary {
-    pub(crate) before: Before,
+pub(crate) struct PrimaryState {
+    pub(crate) prior_leases: PriorLeases,
     /// The last entry when the current epoch began.
     epoch_start: Seq,
-    pub(crate) tenure_ms: u64,
+    pub(crate) tenure_start_ms: u64,
     /// Until this time, a previous primary's lease or a read lease that it granted may still be valid.
     pub(crate) serve_after_ms: u64,
     /// Set if the node may have appended under this epoch before it restarted. It must obtain a new epoch
     /// before it appends again.
-    pub(crate) must_renew: bool,
+    pub(crate) needs_new_epoch: bool,
     /// Whether every in-sync replica's log matches this one up to the start of the tenure.
     pub(crate) reconciled: bool,
-    pub(crate) peers: BTreeMap<NodeId, Progress>,
+    pub(crate) peers: BTreeMap<NodeId, PeerProgress>,
     acknowledged: Seq,
     /// Until this time, a removed follower may still serve queries, so writes are not acknowledged.
     pub(crate) hold_acks_until_ms: u64,
-    pub(crate) marks: Marks,
+    pub(crate) append_times: AppendTimes,
     /// Tracks how long entries take to become durable locally.
-    pub(crate) disk: Pace,
-    pub(crate) proposals: Proposals,
+    pub(crate) disk_latency: SlownessDetector,
+    pub(crate) proposals: ProposalState,
     next_ticket: u64,
 }
 
-impl Primary {
+impl PrimaryState {
     pub(crate) fn new(
         now_ms: u64,
-        before: Before,
+        prior_leases: PriorLeases,
         epoch_start: Seq,
         serve_after_ms: u64,
-        must_renew: bool,
+        needs_new_epoch: bool,
     ) -> Self {
         Self {
-            before,
+            prior_leases,
             epoch_start,
-            tenure_ms: now_ms,
+            tenure_start_ms: now_ms,
             serve_after_ms,
-            must_renew,
+            needs_new_epoch,
             reconciled: false,
             peers: BTreeMap::new(),
             acknowledged: Seq(0),
             hold_acks_until_ms: 0,
-            marks: Marks::default(),
-            disk: Pace::default(),
-            proposals: Proposals::default(),
+            append_times: AppendTimes::default(),
+            disk_latency: SlownessDetector::default(),
+            proposals: ProposalState::default(),
             next_ticket: 1,
         }
     }
 
     pub(crate) fn is_serving(&self, now_ms: u64) -> bool {
-        self.reconciled && !self.must_renew && now_ms >= self.serve_after_ms
+        self.reconciled && !self.needs_new_epoch && now_ms >= self.serve_after_ms
     }
 
     /// Returns whether acknowledgements are waiting for a removed replica's read lease to expire.
-    pub(crate) fn holds_acks(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_delaying_acks(&self, now_ms: u64) -> bool {
         now_ms < self.hold_acks_until_ms
     }
 
     /// Returns the replicas whose responses are required: the in-sync followers, and those that a proposal is
     /// about to add or may have added.
-    fn needed<'a>(&'a self, view: &'a View, node: NodeId) -> impl Iterator<Item = Option<&'a Progress>> {
+    fn required_peers<'a>(
+        &'a self,
+        view: &'a ReplicaConfig,
+        node: NodeId,
+    ) -> impl Iterator<Item = Option<&'a PeerProgress>> {
         let in_sync = view.in_sync.iter().filter(move |peer| **peer != node).map(|peer| self.peers.get(peer));
-        let in_doubt = |id: &NodeId| self.proposals.doubt.contains(id);
-        let added = self.peers.iter().filter(move |(id, peer)| peer.wanted.is_some() || in_doubt(id));
+        let in_doubt = |id: &NodeId| self.proposals.maybe_added.contains(id);
+        let added = self.peers.iter().filter(move |(id, peer)| peer.required_after.is_some() || in_doubt(id));
         let added = added.filter(|(id, _)| !view.in_sync.contains(id)).map(|(_, peer)| Some(peer));
         in_sync.chain(added)
     }
 
     /// Returns the time at which this primary's lease expires.
-    pub(crate) fn lease_until_ms(&self, view: &View, node: NodeId, lease_ms: u64) -> u64 {
-        self.needed(view, node)
-            .map(|peer| peer.and_then(|peer| peer.answered).map_or(0, |answered| answered.sent_ms + lease_ms))
+    pub(crate) fn lease_until_ms(&self, view: &ReplicaConfig, node: NodeId, lease_ms: u64) -> u64 {
+        self.required_peers(view, node)
+            .map(|peer| {
+                peer.and_then(|peer| peer.last_heartbeat).map_or(0, |heartbeat| heartbeat.sent_ms + lease_ms)
+            })
             .min()
             .unwrap_or(u64::MAX)
     }
@@ -94,12 +100,12 @@ impl Primary {
 
 /// The reason why a replica rejects a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum WriteRejection {
     /// The caller's epoch differs from this replica's.
-    #[error("the shard is under epoch {0} here: fetch the shard map")]
+    #[error("shard epoch mismatch: this replica is at epoch {0}; refresh the shard map")]
     StaleEpoch(Epoch),
     /// The WAL accepts no more entries.
-    #[error("the log of the shard's primary has failed: its node must be restarted")]
+    #[error("the WAL of the shard's primary has failed; restart that node")]
     LogFailed,
     /// Another replica is the primary, or none is known.
     #[error("this node is not the shard's primary")]
@@ -111,77 +117,79 @@ pub enum Refusal {
     #[error("the shard has {0} in-sync replicas and a write needs {1}: start more data nodes")]
     TooFewReplicas(usize, usize),
     /// An in-sync replica is unreachable and has not been removed from the in-sync set.
-    #[error("an in-sync replica of the shard does not answer")]
-    LeaseLapsed,
+    #[error("an in-sync replica of the shard is not responding")]
+    LeaseExpired,
 }
 
 /// Describes an append message that the driver must build for a peer: as many of the entries after `previous`
 /// as fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Plan {
-    /// Identifies the message in [`Shard::acked`].
+pub struct SendPlan {
+    /// Identifies the message in [`ShardStateMachine::on_append_ack`].
     pub ticket: u64,
     /// The shard's epoch.
     pub epoch: Epoch,
     /// The last entry when the epoch began.
     pub epoch_start: Seq,
     /// The entry before the first one to send.
-    pub previous: Position,
+    pub previous: LogPosition,
     /// The last entry that may be sent. Equals `previous.seq` if there are no entries to send.
     pub last: Seq,
     /// Entries up to this one are committed.
     pub committed: Seq,
 }
 
-impl Shard {
+impl ShardStateMachine {
     pub(crate) fn add_peers(&mut self, now_ms: u64) {
         let (node, last) = (self.node, self.log.last().seq);
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         let view = &self.view;
-        primary.peers.retain(|peer, _| view.holds(*peer));
+        primary.peers.retain(|peer, _| view.has_replica(*peer));
         for peer in view.in_sync.iter().chain(&view.joining).filter(|peer| **peer != node) {
-            primary.peers.entry(*peer).or_insert_with(|| Progress::new(now_ms, last));
-            self.actions.push(Action::Send(*peer));
+            primary.peers.entry(*peer).or_insert_with(|| PeerProgress::new(now_ms, last));
+            self.actions.push(ReplicaAction::Send(*peer));
         }
     }
 
     /// Moves to a new epoch in which this replica remains the primary.
-    pub(crate) fn continue_tenure(&mut self, now_ms: u64, former: &View) {
+    pub(crate) fn continue_tenure(&mut self, now_ms: u64, previous: &ReplicaConfig) {
         let (last, settle_ms) = (self.log.last().seq, self.timing.settle_ms);
-        if let Role::Primary(primary) = &self.role {
-            let stays = |id: &&NodeId| primary.peers.get(*id).is_some_and(|peer| !peer.leaving);
-            let removed = former.in_sync.iter().filter(|peer| self.view.joining.contains(peer));
-            removed.filter(stays).for_each(|id| self.flaps.removed(*id, now_ms, settle_ms));
+        if let RoleState::Primary(primary) = &self.role {
+            let is_staying = |id: &&NodeId| primary.peers.get(*id).is_some_and(|peer| !peer.leaving);
+            let removed = previous.in_sync.iter().filter(|peer| self.view.joining.contains(peer));
+            removed.filter(is_staying).for_each(|id| self.flaps.record_removal(*id, now_ms, settle_ms));
         }
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         primary.epoch_start = last;
-        primary.must_renew = false;
-        primary.proposals = Proposals::default();
+        primary.needs_new_epoch = false;
+        primary.proposals = ProposalState::default();
         for (id, peer) in &mut primary.peers {
-            peer.new_epoch(now_ms);
-            peer.wanted = None;
+            peer.reset_for_epoch(now_ms);
+            peer.required_after = None;
             if self.view.joining.contains(id) {
                 peer.kept_up_since_ms = None;
             }
         }
-        self.hold_for_removed(now_ms);
+        self.delay_acks_for_removed(now_ms);
         self.add_peers(now_ms);
     }
 
     /// Delays acknowledgements until the read leases of all removed replicas have expired. The delay includes
     /// the drift allowance, because each replica measures its lease on its own clock, which may be slower.
-    pub(crate) fn hold_for_removed(&mut self, now_ms: u64) {
+    pub(crate) fn delay_acks_for_removed(&mut self, now_ms: u64) {
         let drift_ms = self.timing.grace_ms.saturating_sub(self.timing.lease_ms);
-        if let Role::Primary(primary) = &mut self.role {
-            for (peer, until_ms) in primary.before.granted(&self.view.in_sync, self.timing.lease_ms) {
-                let known_ms = self.granted_until_ms.entry(peer).or_default();
-                *known_ms = until_ms.max(*known_ms);
+        if let RoleState::Primary(primary) = &mut self.role {
+            for (peer, until_ms) in
+                primary.prior_leases.take_removed_grants(&self.view.in_sync, self.timing.lease_ms)
+            {
+                let lease_end_ms = self.granted_until_ms.entry(peer).or_default();
+                *lease_end_ms = until_ms.max(*lease_end_ms);
             }
         }
         self.granted_until_ms.retain(|_, until_ms| *until_ms + drift_ms > now_ms);
         let removed = self.granted_until_ms.iter().filter(|(peer, _)| !self.view.in_sync.contains(peer));
         let until_ms = removed.map(|(_, until_ms)| *until_ms + drift_ms).max().unwrap_or(0);
-        if let Role::Primary(primary) = &mut self.role {
+        if let RoleState::Primary(primary) = &mut self.role {
             primary.hold_acks_until_ms = primary.hold_acks_until_ms.max(until_ms);
         }
     }
@@ -189,54 +197,55 @@ impl Shard {
     /// Checks that this replica can accept a write under `epoch` now.
     ///
     /// # Errors
-    /// Returns a [`Refusal`] with the reason if it cannot.
-    pub fn writable(&self, now_ms: u64, epoch: Epoch) -> Result<(), Refusal> {
-        let Role::Primary(primary) = &self.role else { return Err(Refusal::NotPrimary) };
+    /// Returns a [`WriteRejection`] with the reason if it cannot.
+    pub fn check_writable(&self, now_ms: u64, epoch: Epoch) -> Result<(), WriteRejection> {
+        let RoleState::Primary(primary) = &self.role else { return Err(WriteRejection::NotPrimary) };
         if self.view.epoch != self.stored_epoch || epoch != self.stored_epoch {
-            return Err(Refusal::StaleEpoch(self.stored_epoch));
+            return Err(WriteRejection::StaleEpoch(self.stored_epoch));
         }
         if self.view.in_sync.len() < self.min_insync {
-            return Err(Refusal::TooFewReplicas(self.view.in_sync.len(), self.min_insync));
+            return Err(WriteRejection::TooFewReplicas(self.view.in_sync.len(), self.min_insync));
         }
         if self.log_failed {
-            return Err(Refusal::LogFailed);
+            return Err(WriteRejection::LogFailed);
         }
         if !primary.is_serving(now_ms) {
-            return Err(Refusal::NotReady);
+            return Err(WriteRejection::NotReady);
         }
         // A lease that has only just expired will probably be renewed, so accept the write and let it wait
         // for its acknowledgement.
         let lease_ms = self.timing.lease_ms;
         if now_ms >= primary.lease_until_ms(&self.view, self.node, lease_ms).saturating_add(lease_ms) {
-            return Err(Refusal::LeaseLapsed);
+            return Err(WriteRejection::LeaseExpired);
         }
         Ok(())
     }
 
-    /// Assigns the next log position to a new entry. The caller must call [`Shard::writable`] first, and
-    /// write entries to the WAL in this order.
-    pub fn append(&mut self, now_ms: u64) -> Position {
-        let place = Position { seq: self.log.last().seq.next(), epoch: self.view.epoch };
-        self.log.push(place);
-        if let Role::Primary(primary) = &mut self.role {
-            primary.marks.append(place.seq, now_ms);
-            let idle = primary.peers.iter().filter(|(_, peer)| peer.ticket.is_none() && !peer.snapshot);
-            self.actions.extend(idle.map(|(id, _)| Action::Send(*id)));
+    /// Assigns the next log position to a new entry. The caller must call
+    /// [`ShardStateMachine::check_writable`] first, and write entries to the WAL in this order.
+    pub fn append(&mut self, now_ms: u64) -> LogPosition {
+        let position = LogPosition { seq: self.log.last().seq.next(), epoch: self.view.epoch };
+        self.log.push(position);
+        if let RoleState::Primary(primary) = &mut self.role {
+            primary.append_times.append(position.seq, now_ms);
+            let idle =
+                primary.peers.iter().filter(|(_, peer)| peer.ticket.is_none() && !peer.snapshot_in_flight);
+            self.actions.extend(idle.map(|(id, _)| ReplicaAction::Send(*id)));
         }
-        place
+        position
     }
 
     /// Returns the next message for a peer, if the peer is ready and there is anything to send.
-    pub fn plan(&mut self, now_ms: u64, to: NodeId) -> Option<Plan> {
+    pub fn next_message(&mut self, now_ms: u64, to: NodeId) -> Option<SendPlan> {
         let last = self.log.last().seq;
         let (epoch, committed) = (self.view.epoch, self.committed);
         if epoch != self.stored_epoch {
             return None;
         }
-        let Role::Primary(primary) = &mut self.role else { return None };
+        let RoleState::Primary(primary) = &mut self.role else { return None };
         let peer = primary.peers.get_mut(&to)?;
-        let idle = peer.ticket.is_none() && !peer.snapshot && now_ms >= peer.retry_at_ms;
-        if primary.must_renew || !idle || !(peer.announce || peer.next <= last) {
+        let idle = peer.ticket.is_none() && !peer.snapshot_in_flight && now_ms >= peer.retry_at_ms;
+        if primary.needs_new_epoch || !idle || !(peer.needs_probe || peer.next <= last) {
             return None;
         }
         let ticket = primary.next_ticket;
@@ -245,39 +254,39 @@ impl Shard {
         let previous = Seq(peer.next.0 - 1);
         // The epoch is unknown if the entry is trimmed here. A follower then accepts the message only if it
         // has committed that entry.
-        let previous = Position { seq: previous, epoch: self.log.epoch_at(previous).unwrap_or_default() };
-        Some(Plan { ticket, epoch, epoch_start: primary.epoch_start, previous, last, committed })
+        let previous = LogPosition { seq: previous, epoch: self.log.epoch_at(previous).unwrap_or_default() };
+        Some(SendPlan { ticket, epoch, epoch_start: primary.epoch_start, previous, last, committed })
     }
 
-    fn peer_of_ticket(&mut self, peer: NodeId, ticket: u64) -> Option<&mut Progress> {
-        let Role::Primary(primary) = &mut self.role else { return None };
+    fn peer_for_ticket(&mut self, peer: NodeId, ticket: u64) -> Option<&mut PeerProgress> {
+        let RoleState::Primary(primary) = &mut self.role else { return None };
         primary.peers.get_mut(&peer).filter(|progress| progress.ticket == Some(ticket))
     }
 
     /// Records that a message could not be delivered, and schedules a retry.
-    pub fn send_failed(&mut self, now_ms: u64, peer: NodeId, ticket: u64) {
+    pub fn on_send_failed(&mut self, now_ms: u64, peer: NodeId, ticket: u64) {
         let retry_at_ms = now_ms + self.timing.retry_ms;
-        if let Some(progress) = self.peer_of_ticket(peer, ticket) {
+        if let Some(progress) = self.peer_for_ticket(peer, ticket) {
             progress.retry_at(retry_at_ms);
         }
     }
 
     /// Records that the entries for a message have been trimmed from the WAL. A joining peer then gets a
     /// snapshot.
-    pub fn needs_snapshot(&mut self, peer: NodeId, ticket: u64) {
+    pub fn on_entries_trimmed(&mut self, peer: NodeId, ticket: u64) {
         let joining = self.view.joining.contains(&peer);
         let last = self.log.last().seq;
-        if let Some(progress) = self.peer_of_ticket(peer, ticket) {
+        if let Some(progress) = self.peer_for_ticket(peer, ticket) {
             progress.ticket = None;
-            progress.snapshot = joining;
+            progress.snapshot_in_flight = joining;
             if joining {
-                self.actions.push(Action::Snapshot(peer));
+                self.actions.push(ReplicaAction::Snapshot(peer));
             } else {
                 // An in-sync replica that is missing trimmed entries has lost data and must rejoin. In case
                 // it cannot be removed, probe it again from the end of the log, because it may recover the
                 // data.
                 progress.failed = true;
-                progress.announce = true;
+                progress.needs_probe = true;
                 progress.next = last.next();
             }
         }
@@ -285,34 +294,34 @@ impl Shard {
 
     /// Records the outcome of a snapshot transfer. `end` is the snapshot's last entry, or `None` if the peer
     /// did not install it.
-    pub fn snapshot_done(&mut self, now_ms: u64, peer: NodeId, end: Option<Seq>) {
+    pub fn on_snapshot_done(&mut self, now_ms: u64, peer: NodeId, end: Option<Seq>) {
         let retry_at_ms = now_ms + self.timing.retry_ms;
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         let Some(progress) = primary.peers.get_mut(&peer) else { return };
-        progress.snapshot = false;
+        progress.snapshot_in_flight = false;
         match end {
             Some(end) => {
                 progress.next = end.next();
-                progress.announce = true;
-                self.actions.push(Action::Send(peer));
+                progress.needs_probe = true;
+                self.actions.push(ReplicaAction::Send(peer));
             }
             None => progress.retry_at(retry_at_ms),
         }
     }
 
     /// Handles a peer's response to the message `ticket`.
-    pub fn acked(&mut self, now_ms: u64, from: NodeId, ticket: u64, ack: Ack) {
+    pub fn on_append_ack(&mut self, now_ms: u64, from: NodeId, ticket: u64, ack: AppendAck) {
         let (epoch, last) = (self.view.epoch, self.log.last().seq);
         let (retry_at_ms, timeout_ms) = (now_ms + self.timing.retry_ms, self.timing.follower_timeout_ms);
-        let Role::Primary(primary) = &mut self.role else { return };
-        let Primary { peers, marks, before, .. } = &mut **primary;
-        let of_ticket = |progress: &&mut Progress| progress.ticket == Some(ticket);
-        let Some(progress) = peers.get_mut(&from).filter(of_ticket) else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        let PrimaryState { peers, append_times, prior_leases, .. } = &mut **primary;
+        let has_ticket = |progress: &&mut PeerProgress| progress.ticket == Some(ticket);
+        let Some(progress) = peers.get_mut(&from).filter(has_ticket) else { return };
         progress.ticket = None;
         match ack.result {
             AckResult::Ok if ack.epoch == epoch => {
-                before.heard(from);
-                progress.stored(now_ms, ack.durable.seq.min(last), marks, timeout_ms);
+                prior_leases.record_confirmation(from);
+                progress.record_stored(now_ms, ack.durable.seq.min(last), append_times, timeout_ms);
             }
             AckResult::Mismatch => self.rewind(now_ms, from, &ack),
             AckResult::Failed => {
@@ -322,33 +331,33 @@ impl Shard {
             AckResult::Ok | AckResult::Stale | AckResult::NotReplica => progress.retry_at(retry_at_ms),
         }
         if ack.epoch > self.stored_epoch {
-            self.actions.push(Action::Refresh);
+            self.actions.push(ReplicaAction::Refresh);
         }
-        self.advance(now_ms);
-        self.wake(now_ms, from);
+        self.advance_commit(now_ms);
+        self.schedule_send(now_ms, from);
     }
 
-    fn wake(&mut self, now_ms: u64, to: NodeId) {
+    fn schedule_send(&mut self, now_ms: u64, to: NodeId) {
         let last = self.log.last().seq;
-        let Role::Primary(primary) = &self.role else { return };
+        let RoleState::Primary(primary) = &self.role else { return };
         if let Some(peer) = primary.peers.get(&to)
             && peer.ticket.is_none()
-            && !peer.snapshot
+            && !peer.snapshot_in_flight
             && now_ms >= peer.retry_at_ms
-            && (peer.announce || peer.next <= last)
+            && (peer.needs_probe || peer.next <= last)
         {
-            self.actions.push(Action::Send(to));
+            self.actions.push(ReplicaAction::Send(to));
         }
     }
 
     /// Moves the peer's send position back to an entry at which both logs match.
-    fn rewind(&mut self, now_ms: u64, peer: NodeId, ack: &Ack) {
+    fn rewind(&mut self, now_ms: u64, peer: NodeId, ack: &AppendAck) {
         let last = self.log.last().seq;
         let joining = self.view.joining.contains(&peer);
         let same_end =
             ack.durable.seq <= last && self.log.epoch_at(ack.durable.seq) == Some(ack.durable.epoch);
         let retry_at_ms = now_ms + self.timing.retry_ms;
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         let Some(progress) = primary.peers.get_mut(&peer) else { return };
         progress.kept_up_since_ms = None;
         if joining {
@@ -364,8 +373,8 @@ impl Shard {
                 }
             }
             None if joining => {
-                progress.snapshot = true;
-                self.actions.push(Action::Snapshot(peer));
+                progress.snapshot_in_flight = true;
+                self.actions.push(ReplicaAction::Snapshot(peer));
             }
             None => {
                 progress.failed = true;
@@ -375,49 +384,53 @@ impl Shard {
     }
 
     /// Recomputes which entries are on all required replicas, then commits and acknowledges them if possible.
-    pub(crate) fn advance(&mut self, now_ms: u64) {
+    pub(crate) fn advance_commit(&mut self, now_ms: u64) {
         let (node, lease_ms) = (self.node, self.timing.lease_ms);
         let (durable, committed) = (self.log.durable(), self.committed);
-        let Role::Primary(primary) = &mut self.role else { return };
-        let stored =
-            primary.needed(&self.view, node).map(|peer| peer.map_or(Seq(0), |peer| peer.matched)).min();
-        let everywhere = stored.map_or(durable, |stored| stored.min(durable));
-        primary.marks.settle(everywhere);
-        let announced = primary.needed(&self.view, node).all(|peer| peer.is_some_and(|peer| !peer.announce));
-        primary.reconciled |= announced && everywhere >= primary.epoch_start && !primary.must_renew;
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        let stored = primary
+            .required_peers(&self.view, node)
+            .map(|peer| peer.map_or(Seq(0), |peer| peer.matched))
+            .min();
+        let replicated = stored.map_or(durable, |stored| stored.min(durable));
+        primary.append_times.trim(replicated);
+        let announced =
+            primary.required_peers(&self.view, node).all(|peer| peer.is_some_and(|peer| !peer.needs_probe));
+        primary.reconciled |= announced && replicated >= primary.epoch_start && !primary.needs_new_epoch;
         for peer in primary.peers.values_mut() {
-            let near = peer.matched.0 + MAX_JOIN_LAG >= committed.0;
-            let kept_up = near && !peer.announce && !peer.snapshot;
+            let is_close = peer.matched.0 + MAX_JOIN_LAG >= committed.0;
+            let kept_up = is_close && !peer.needs_probe && !peer.snapshot_in_flight;
             peer.kept_up_since_ms = peer.kept_up_since_ms.filter(|_| kept_up).or(kept_up.then_some(now_ms));
         }
         if !primary.reconciled {
             return;
         }
-        let enough = self.view.in_sync.len() >= self.min_insync;
+        let has_min_insync = self.view.in_sync.len() >= self.min_insync;
         let leased = now_ms < primary.lease_until_ms(&self.view, node, lease_ms);
-        let free = primary.is_serving(now_ms) && !primary.holds_acks(now_ms);
-        let committed = committed.max(everywhere);
-        if enough
+        let may_acknowledge = primary.is_serving(now_ms) && !primary.is_delaying_acks(now_ms);
+        let committed = committed.max(replicated);
+        if has_min_insync
             && leased
-            && free
+            && may_acknowledge
             && self.view.epoch == self.stored_epoch
             && committed > primary.acknowledged
         {
             primary.acknowledged = committed;
-            self.actions.push(Action::Acknowledge(committed));
+            self.actions.push(ReplicaAction::Acknowledge(committed));
         }
         self.commit(committed);
     }
 
     pub(crate) fn primary_may_read(&self, now_ms: u64) -> bool {
-        let Role::Primary(primary) = &self.role else { return false };
-        if primary.must_renew || now_ms < primary.serve_after_ms {
+        let RoleState::Primary(primary) = &self.role else { return false };
+        if primary.needs_new_epoch || now_ms < primary.serve_after_ms {
             return false;
         }
         // While the metadata service confirms the epoch and the in-sync set cannot shrink, no write can be
         // acknowledged without this replica. Its data is therefore complete, even if the followers are
         // unreachable.
-        let confirmed = now_ms < primary.proposals.confirmed_until_ms && primary.proposals.doubt.is_empty();
+        let confirmed =
+            now_ms < primary.proposals.confirmed_until_ms && primary.proposals.maybe_added.is_empty();
         let cannot_shrink = confirmed && self.view.in_sync.len() <= self.min_insync;
         let leased = now_ms < primary.lease_until_ms(&self.view, self.node, self.timing.lease_ms);
         cannot_shrink || (primary.reconciled && leased)
@@ -426,20 +439,20 @@ impl Shard {
     /// Performs time-based work: handles lease expiry, retries messages and proposes configuration changes.
     /// Call it every few tens of milliseconds.
     pub fn tick(&mut self, now_ms: u64) {
-        self.advance(now_ms);
+        self.advance_commit(now_ms);
         self.propose_if_needed(now_ms);
-        let Role::Primary(primary) = &self.role else { return };
-        if primary.must_renew {
+        let RoleState::Primary(primary) = &self.role else { return };
+        if primary.needs_new_epoch {
             return;
         }
         let peers: Vec<NodeId> = primary.peers.keys().copied().collect();
-        peers.into_iter().for_each(|peer| self.wake(now_ms, peer));
+        peers.into_iter().for_each(|peer| self.schedule_send(now_ms, peer));
     }
 
     /// Returns a peer's replication lag in entries, for status reports.
     #[must_use]
     pub fn lag(&self, peer: NodeId) -> Option<u64> {
-        let Role::Primary(primary) = &self.role else { return None };
+        let RoleState::Primary(primary) = &self.role else { return None };
         Some(self.log.last().seq.0.saturating_sub(primary.peers.get(&peer)?.matched.0))
     }
 
@@ -448,7 +461,7 @@ impl Shard {
     #[must_use]
     pub fn unsent_after(&self) -> Seq {
         let durable = self.log.durable();
-        let Role::Primary(primary) = &self.role else { return durable };
+        let RoleState::Primary(primary) = &self.role else { return durable };
         let sent = primary.peers.values().map(|peer| Seq(peer.next.0.saturating_sub(1))).min();
         sent.map_or(durable, |sent| sent.min(durable))
     }

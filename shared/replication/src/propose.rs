@@ -3,90 +3,93 @@
 
 use tricord_model::NodeId;
 
-use crate::primary::Primary;
-use crate::progress::Progress;
-use crate::shard::{Action, Role, Shard, View};
+use crate::primary::PrimaryState;
+use crate::progress::PeerProgress;
+use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
 /// Maximum lag, in entries, at which acknowledgements may start to require a joining replica.
 pub(crate) const MAX_JOIN_LAG: u64 = 1024;
 /// A rejected proposal is retried after this many retry intervals.
-const REFUSED_RETRIES: u64 = 8;
+const REJECTED_BACKOFF_FACTOR: u64 = 8;
 
 /// The state of the primary's proposals within one epoch.
 #[derive(Debug, Default)]
-pub(crate) struct Proposals {
+pub(crate) struct ProposalState {
     in_flight: bool,
     /// Whether an earlier attempt may have taken effect, or may still do so.
     uncertain: bool,
-    next_ms: u64,
+    next_attempt_ms: u64,
     sent_ms: u64,
     /// Until this time, no other primary can serve: the metadata service either has not appointed one, or the
     /// new primary is still waiting.
     pub(crate) confirmed_until_ms: u64,
     /// Replicas that may have been added to the in-sync set.
-    pub(crate) doubt: Vec<NodeId>,
+    pub(crate) maybe_added: Vec<NodeId>,
 }
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalOutcome {
-    /// The proposal was accepted. The new configuration arrives through [`Shard::configure`].
+    /// The proposal was accepted. The new configuration arrives through [`ShardStateMachine::configure`].
     Accepted,
     /// The proposal was definitively rejected, and the epoch is unchanged. If the epoch has changed, the
-    /// driver must pass the newer configuration to [`Shard::configure`] first.
-    Refused,
+    /// driver must pass the newer configuration to [`ShardStateMachine::configure`] first.
+    Rejected,
     /// The metadata service did not respond.
     Unknown,
 }
 
-impl Shard {
+impl ShardStateMachine {
     pub(crate) fn propose_if_needed(&mut self, now_ms: u64) {
-        let Role::Primary(primary) = &self.role else { return };
-        let waits = primary.proposals.in_flight || now_ms < primary.proposals.next_ms;
-        if waits || self.view.epoch != self.stored_epoch {
+        let RoleState::Primary(primary) = &self.role else { return };
+        let must_wait = primary.proposals.in_flight || now_ms < primary.proposals.next_attempt_ms;
+        if must_wait || self.view.epoch != self.stored_epoch {
             return;
         }
-        self.want_joiners(now_ms);
+        self.require_caught_up_joiners(now_ms);
         let Some(proposed) = self.next_proposal(now_ms) else { return };
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         let added = proposed.in_sync.iter().filter(|peer| !self.view.in_sync.contains(peer));
         for peer in added {
-            if !primary.proposals.doubt.contains(peer) {
-                primary.proposals.doubt.push(*peer);
+            if !primary.proposals.maybe_added.contains(peer) {
+                primary.proposals.maybe_added.push(*peer);
             }
         }
         primary.proposals.in_flight = true;
         primary.proposals.sent_ms = now_ms;
-        self.actions.push(Action::Propose(proposed));
+        self.actions.push(ReplicaAction::Propose(proposed));
     }
 
     /// Returns the configuration that this primary should propose, if it needs a change.
-    fn next_proposal(&self, now_ms: u64) -> Option<View> {
-        let Role::Primary(primary) = &self.role else { return None };
-        if primary.must_renew {
+    fn next_proposal(&self, now_ms: u64) -> Option<ReplicaConfig> {
+        let RoleState::Primary(primary) = &self.role else { return None };
+        if primary.needs_new_epoch {
             return Some(self.view.clone());
         }
-        if let Some(proposed) = self.succession(now_ms) {
+        if let Some(proposed) = self.successor_config(now_ms) {
             return Some(proposed);
         }
         let timeout_ms = self.timing.follower_timeout_ms;
         let failing = |id: &NodeId| {
-            primary.peers.get(id).is_some_and(|peer| peer.is_failing(now_ms, &primary.marks, timeout_ms))
+            primary
+                .peers
+                .get(id)
+                .is_some_and(|peer| peer.is_failing(now_ms, &primary.append_times, timeout_ms))
         };
-        let ready = |id: &NodeId| self.is_ready(*id);
+        let ready = |id: &NodeId| self.is_caught_up(*id);
         let mut failing: Vec<NodeId> = self.view.in_sync.iter().filter(|id| failing(id)).copied().collect();
         if failing.is_empty() {
             failing = self.slow_followers(primary, now_ms);
         }
         let ready: Vec<NodeId> = self.view.joining.iter().filter(|id| ready(id)).copied().collect();
-        let smaller = self.view.in_sync.iter().filter(|id| !failing.contains(id)).chain(&ready);
-        let smaller: Vec<NodeId> = smaller.copied().collect();
+        let without_failing = self.view.in_sync.iter().filter(|id| !failing.contains(id)).chain(&ready);
+        let without_failing: Vec<NodeId> = without_failing.copied().collect();
         let remaining = self.view.joining.iter().filter(|id| !ready.contains(id));
-        if !failing.is_empty() && smaller.len() >= self.min_insync {
+        if !failing.is_empty() && without_failing.len() >= self.min_insync {
             let joining = remaining.chain(&failing).copied().collect();
-            return Some(View { in_sync: smaller, joining, ..self.view.clone() });
+            return Some(ReplicaConfig { in_sync: without_failing, joining, ..self.view.clone() });
         }
-        if ready.is_empty() && primary.peers.values().any(|peer| peer.asks) {
+        if ready.is_empty() && primary.peers.values().any(|peer| peer.requests_new_epoch) {
             // Propose the same membership to get a new epoch. If a proposal to add the joining replica is
             // already pending, only one of the two takes effect.
             return Some(self.view.clone());
@@ -95,75 +98,82 @@ impl Shard {
             // Too few replicas would remain, so the metadata service will reject this. The rejection confirms
             // that this epoch is still current.
             let joining = remaining.chain(&failing).copied().collect();
-            return (!failing.is_empty()).then(|| View { in_sync: smaller, joining, ..self.view.clone() });
+            return (!failing.is_empty()).then(|| ReplicaConfig {
+                in_sync: without_failing,
+                joining,
+                ..self.view.clone()
+            });
         }
         let in_sync = self.view.in_sync.iter().chain(&ready).copied().collect();
-        Some(View { in_sync, joining: remaining.copied().collect(), ..self.view.clone() })
+        Some(ReplicaConfig { in_sync, joining: remaining.copied().collect(), ..self.view.clone() })
     }
 
     /// Returns the consistently slow followers, if removing them would speed up writes: another follower must
     /// be fast, and at least `min_insync` replicas must remain.
-    fn slow_followers(&self, primary: &Primary, now_ms: u64) -> Vec<NodeId> {
+    fn slow_followers(&self, primary: &PrimaryState, now_ms: u64) -> Vec<NodeId> {
         let timeout_ms = self.timing.follower_timeout_ms;
         let is_slow =
             |id: &NodeId| primary.peers.get(id).is_some_and(|peer| peer.is_slow(now_ms, timeout_ms));
         let followers = self.view.in_sync.iter().copied().filter(|id| *id != self.node);
-        let (slow, quick): (Vec<NodeId>, Vec<NodeId>) = followers.partition(is_slow);
-        if quick.is_empty() || quick.len() + 1 < self.min_insync { Vec::new() } else { slow }
+        let (slow, fast): (Vec<NodeId>, Vec<NodeId>) = followers.partition(is_slow);
+        if fast.is_empty() || fast.len() + 1 < self.min_insync { Vec::new() } else { slow }
     }
 
     /// Starts to require the joining replicas that keep up for acknowledgements, and stops requiring any that
     /// start to lag.
-    fn want_joiners(&mut self, now_ms: u64) {
+    fn require_caught_up_joiners(&mut self, now_ms: u64) {
         let (timing, last, committed) = (self.timing, self.log.last().seq, self.committed);
         // Without a spare replica, a flapping replica is better than none.
-        let spare = self.view.in_sync.len() > self.min_insync;
-        let Role::Primary(primary) = &mut self.role else { return };
-        let is_well = |id: &&NodeId| {
+        let has_spare_replica = self.view.in_sync.len() > self.min_insync;
+        let RoleState::Primary(primary) = &mut self.role else { return };
+        let is_healthy = |id: &&NodeId| {
             let peer = primary.peers.get(*id);
-            peer.is_some_and(|peer| !peer.is_failing(now_ms, &primary.marks, timing.follower_timeout_ms))
+            peer.is_some_and(|peer| {
+                !peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms)
+            })
         };
         // A slow replica is admitted if writes would otherwise stop.
-        let enough = self.view.in_sync.iter().filter(is_well).count() + 1 >= self.min_insync;
+        let has_enough_healthy = self.view.in_sync.iter().filter(is_healthy).count() + 1 >= self.min_insync;
         let serving = primary.is_serving(now_ms);
         // A primary that cannot reconcile does not know the commit position, only that its log contains every
         // acknowledged entry. It may replace a dead replica only after waiting long enough that the replica,
         // if it is in fact alive as a primary, has stopped serving queries.
-        let waited = now_ms >= primary.tenure_ms + timing.confirm_ms + timing.confirm_ms / 4;
+        let waited = now_ms >= primary.tenure_start_ms + timing.confirm_ms + timing.confirm_ms / 4;
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {
-            let leased = peer.answered.is_some_and(|answered| now_ms < answered.sent_ms + timing.lease_ms);
-            let held_off_ms = self.flaps.settle_ms(*id, now_ms, timing.settle_ms);
-            let settle_ms = if spare { held_off_ms } else { timing.settle_ms };
+            let leased =
+                peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
+            let backoff_ms = self.flaps.settle_ms(*id, now_ms, timing.settle_ms);
+            let settle_ms = if has_spare_replica { backoff_ms } else { timing.settle_ms };
             let settled = peer.kept_up_since_ms.is_some_and(|since| now_ms >= since + settle_ms);
-            let failing = peer.is_failing(now_ms, &primary.marks, timing.follower_timeout_ms);
-            let slow = enough && peer.is_slow(now_ms, timing.follower_timeout_ms);
-            let overdue = failing || slow || peer.asks;
-            if peer.wanted.is_none() && leased && settled && !overdue && (serving || waited) {
-                peer.wanted = Some(if serving { committed } else { last });
-            } else if overdue && !primary.proposals.doubt.contains(id) {
-                peer.wanted = None;
+            let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
+            let slow = has_enough_healthy && peer.is_slow(now_ms, timing.follower_timeout_ms);
+            let overdue = failing || slow || peer.requests_new_epoch;
+            if peer.required_after.is_none() && leased && settled && !overdue && (serving || waited) {
+                peer.required_after = Some(if serving { committed } else { last });
+            } else if overdue && !primary.proposals.maybe_added.contains(id) {
+                peer.required_after = None;
             }
         }
     }
 
     /// Returns whether a joining replica has every acknowledged entry.
-    fn is_ready(&self, id: NodeId) -> bool {
-        let Role::Primary(primary) = &self.role else { return false };
-        let has_all = |peer: &Progress| peer.wanted.is_some_and(|seq| peer.matched >= seq);
-        primary.peers.get(&id).is_some_and(|peer| !peer.asks && has_all(peer))
+    fn is_caught_up(&self, id: NodeId) -> bool {
+        let RoleState::Primary(primary) = &self.role else { return false };
+        let has_all = |peer: &PeerProgress| peer.required_after.is_some_and(|seq| peer.matched >= seq);
+        primary.peers.get(&id).is_some_and(|peer| !peer.requests_new_epoch && has_all(peer))
     }
 
     /// Returns whether a proposal to add a replica to the in-sync set in this epoch is in flight or may have
     /// been accepted.
     #[must_use]
     pub fn may_grow(&self) -> bool {
-        matches!(&self.role, Role::Primary(primary) if !primary.proposals.doubt.is_empty())
+        matches!(&self.role, RoleState::Primary(primary) if !primary.proposals.maybe_added.is_empty())
     }
 
     /// Handles the outcome of the last proposal.
-    pub fn proposed(&mut self, now_ms: u64, outcome: ProposalOutcome) {
+    pub fn on_proposal_outcome(&mut self, now_ms: u64, outcome: ProposalOutcome) {
         let (retry_ms, confirm_ms) = (self.timing.retry_ms, self.timing.confirm_ms);
-        let Role::Primary(primary) = &mut self.role else { return };
+        let RoleState::Primary(primary) = &mut self.role else { return };
         let proposals = &mut primary.proposals;
         if !proposals.in_flight {
             return;
@@ -172,13 +182,13 @@ impl Shard {
         match outcome {
             ProposalOutcome::Accepted | ProposalOutcome::Unknown => {
                 proposals.uncertain = true;
-                proposals.next_ms = now_ms + retry_ms;
+                proposals.next_attempt_ms = now_ms + retry_ms;
             }
-            ProposalOutcome::Refused => {
+            ProposalOutcome::Rejected => {
                 if !proposals.uncertain {
-                    proposals.doubt.clear();
+                    proposals.maybe_added.clear();
                 }
-                proposals.next_ms = now_ms + retry_ms * REFUSED_RETRIES;
+                proposals.next_attempt_ms = now_ms + retry_ms * REJECTED_BACKOFF_FACTOR;
                 proposals.confirmed_until_ms = proposals.sent_ms + confirm_ms;
             }
         }

@@ -8,7 +8,7 @@
 //! The current process knows what it has acknowledged (`FollowerState::is_untouched`,
 //! `FollowerState::verified`), but not what the node acknowledged before a restart. It only knows that this
 //! happened no later than the epoch that was stored at startup, because a replica stores an epoch before it
-//! responds under it. This module and [`Shard::validate_snapshot`] therefore follow one rule:
+//! responds under it. This module and [`ShardStateMachine::validate_snapshot`] therefore follow one rule:
 //!
 //! *Never discard data under an epoch that was already stored when the process started.*
 //!
@@ -26,31 +26,31 @@
 
 use tricord_model::{Epoch, NodeId};
 
-use crate::shard::{Role, Shard};
+use crate::shard::{RoleState, ShardStateMachine};
 
 /// The next step for a replica with corrupt data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
-    /// The replica is in sync. Call [`Shard::resign`] to leave the in-sync set.
+pub enum ResyncAction {
+    /// The replica is in sync. Call [`ShardStateMachine::resign`] to leave the in-sync set.
     Leave,
-    /// No primary relies on the replica's data. Call [`Shard::installed`] with the default position, so that
-    /// the shard is copied again.
+    /// No primary relies on the replica's data. Call [`ShardStateMachine::on_snapshot_installed`] with the
+    /// default position, so that the shard is copied again.
     Resync,
-    /// The primary may rely on the replica's data. Call [`Shard::ask_for_epoch`].
-    Ask,
+    /// The primary may rely on the replica's data. Call [`ShardStateMachine::request_new_epoch`].
+    RequestEpoch,
     /// Do nothing: the resync has started, this is the only in-sync replica, or the current configuration is
     /// unknown.
     Wait,
 }
 
-impl Shard {
+impl ShardStateMachine {
     /// Returns whether the epoch began after this process started, so that the process knows everything that
     /// the node has acknowledged in it.
-    fn knows_what_it_said(&self) -> bool {
+    fn is_epoch_newer_than_boot(&self) -> bool {
         self.view.epoch > self.boot_epoch
     }
 
-    pub(crate) fn joins(&self) -> bool {
+    pub(crate) fn is_joining(&self) -> bool {
         let is_current = self.view.epoch == self.stored_epoch;
         is_current && self.view.joining.contains(&self.node) && !self.view.in_sync.contains(&self.node)
     }
@@ -58,39 +58,39 @@ impl Shard {
     /// Returns whether a snapshot may replace this replica, provided that the snapshot covers everything that
     /// this process has stored. If not, requests a new epoch in which it may.
     pub(crate) fn may_be_replaced(&mut self) -> bool {
-        let may = self.knows_what_it_said();
-        if !may {
-            self.ask_for_epoch();
+        let is_allowed = self.is_epoch_newer_than_boot();
+        if !is_allowed {
+            self.request_new_epoch();
         }
-        may
+        is_allowed
     }
 
-    /// Returns whether this replica may discard its data and call [`Shard::installed`] with the default
-    /// position. It must be joining and have stored nothing in this epoch, so that no primary relies on its
-    /// data.
+    /// Returns whether this replica may discard its data and call
+    /// [`ShardStateMachine::on_snapshot_installed`] with the default position. It must be joining and have
+    /// stored nothing in this epoch, so that no primary relies on its data.
     #[must_use]
     pub fn may_resync(&self) -> bool {
         let untouched = match &self.role {
-            Role::Follower(follower) => follower.epoch == self.stored_epoch && follower.is_untouched(),
-            Role::Idle | Role::Primary(_) => false,
+            RoleState::Follower(follower) => follower.epoch == self.stored_epoch && follower.is_untouched(),
+            RoleState::Idle | RoleState::Primary(_) => false,
         };
-        self.joins() && untouched && self.knows_what_it_said()
+        self.is_joining() && untouched && self.is_epoch_newer_than_boot()
     }
 
     /// Returns the next step for this replica if its data is corrupt.
     #[must_use]
-    pub fn renewal(&self) -> Renewal {
+    pub fn resync_action(&self) -> ResyncAction {
         if self.view.in_sync.contains(&self.node) {
-            return if self.view.in_sync.len() > 1 { Renewal::Leave } else { Renewal::Wait };
+            return if self.view.in_sync.len() > 1 { ResyncAction::Leave } else { ResyncAction::Wait };
         }
-        let is_empty = self.last().seq.0 == 0;
+        let is_empty = self.last_position().seq.0 == 0;
         // An empty replica has nothing to discard, but must cancel its resignation, or it would never be
         // admitted.
-        let begins = if is_empty { self.resigning && !self.log_failed } else { self.may_resync() };
-        match self.joins() {
-            true if begins => Renewal::Resync,
-            true if !is_empty => Renewal::Ask,
-            _ => Renewal::Wait,
+        let can_start = if is_empty { self.resigning && !self.log_failed } else { self.may_resync() };
+        match self.is_joining() {
+            true if can_start => ResyncAction::Resync,
+            true if !is_empty => ResyncAction::RequestEpoch,
+            _ => ResyncAction::Wait,
         }
     }
 
@@ -98,29 +98,29 @@ impl Shard {
     /// yet. That is the case if it does not know that epoch's configuration or must resync first. An in-sync
     /// replica keeps accepting entries, because writes would otherwise stop.
     #[must_use]
-    pub fn withholds(&self, epoch: Epoch) -> bool {
-        self.view.epoch < epoch || self.joins() && self.last().seq.0 > 0
+    pub fn should_defer_append(&self, epoch: Epoch) -> bool {
+        self.view.epoch < epoch || self.is_joining() && self.last_position().seq.0 > 0
     }
 
     /// Requests a new epoch from the primary, so that this joining replica may resync.
-    pub fn ask_for_epoch(&mut self) {
-        self.asks_after = self.asks_after.max(self.view.epoch);
+    pub fn request_new_epoch(&mut self) {
+        self.epoch_to_replace = self.epoch_to_replace.max(self.view.epoch);
     }
 
     /// Returns the epoch that this joining replica wants the primary to replace, for its heartbeat responses.
     #[must_use]
-    pub fn asks_after(&self) -> Option<Epoch> {
-        (self.joins() && self.asks_after == self.view.epoch).then_some(self.asks_after)
+    pub fn epoch_to_replace(&self) -> Option<Epoch> {
+        (self.is_joining() && self.epoch_to_replace == self.view.epoch).then_some(self.epoch_to_replace)
     }
 
-    /// Handles a joining replica's request to replace `epoch`. See [`Shard::asks_after`].
-    pub fn asked_after(&mut self, from: NodeId, epoch: Epoch) {
-        let Role::Primary(primary) = &mut self.role else { return };
+    /// Handles a joining replica's request to replace `epoch`. See [`ShardStateMachine::epoch_to_replace`].
+    pub fn on_epoch_requested(&mut self, from: NodeId, epoch: Epoch) {
+        let RoleState::Primary(primary) = &mut self.role else { return };
         if self.view.epoch == epoch
             && self.view.joining.contains(&from)
             && let Some(peer) = primary.peers.get_mut(&from)
         {
-            peer.asks = true;
+            peer.requests_new_epoch = true;
         }
     }
 }

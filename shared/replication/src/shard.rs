@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 
-use crate::follower::Follower;
-use crate::handover::{Before, Flaps, Retired};
-use crate::log::{LogIndex, OlderEpochs, Position};
-use crate::primary::Primary;
+use crate::follower::FollowerState;
+use crate::handover::{FlapTracker, PriorLeases, SteppedDownPrimary};
+use crate::log::{EpochLookup, LogIndex, LogPosition};
+use crate::primary::PrimaryState;
 
 /// The epoch in which the metadata service first places a shard. No leases exist from before it.
 pub(crate) const FIRST_EPOCH: Epoch = Epoch(1);
 
 /// The protocol's timeouts and intervals, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct ReplicationTiming {
     /// How long the primary may serve after it sent a heartbeat that was acked.
     pub lease_ms: u64,
     /// How long a new primary waits after it last acked another primary's heartbeat. Exceeds `lease_ms` by
     /// the tolerated clock drift.
     pub grace_ms: u64,
     /// Interval between heartbeats.
-    pub heartbeat_every_ms: u64,
+    pub heartbeat_interval_ms: u64,
     /// The primary proposes to remove a follower that fails to ack heartbeats or to store entries for this
     /// long.
     pub follower_timeout_ms: u64,
@@ -34,12 +34,12 @@ pub struct Timing {
     pub settle_ms: u64,
 }
 
-impl Default for Timing {
+impl Default for ReplicationTiming {
     fn default() -> Self {
         Self {
             lease_ms: 2_000,
             grace_ms: 2_500,
-            heartbeat_every_ms: 250,
+            heartbeat_interval_ms: 250,
             follower_timeout_ms: 2_000,
             retry_ms: 200,
             confirm_ms: 5_000,
@@ -50,7 +50,7 @@ impl Default for Timing {
 
 /// A shard's replica configuration, as published by the metadata service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub struct ReplicaConfig {
     /// Version of this configuration.
     pub epoch: Epoch,
     /// The replica that orders writes.
@@ -61,37 +61,39 @@ pub struct View {
     pub joining: Vec<NodeId>,
 }
 
-impl View {
+impl ReplicaConfig {
     /// Returns whether `node` has an in-sync or joining replica.
     #[must_use]
-    pub fn holds(&self, node: NodeId) -> bool {
+    pub fn has_replica(&self, node: NodeId) -> bool {
         self.in_sync.contains(&node) || self.joining.contains(&node)
     }
 
     /// Returns whether the primary is the only replica, so that no other node can have entries of this epoch.
-    fn is_sole(&self) -> bool {
+    fn is_sole_replica(&self) -> bool {
         self.in_sync.len() == 1 && self.joining.is_empty()
     }
 }
 
-/// A side effect that the driver must perform. Collect them with [`Shard::actions`] after each call.
+/// A side effect that the driver must perform. Collect them with [`ShardStateMachine::actions`] after each
+/// call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum ReplicaAction {
     /// Entries up to this one are committed and may be flushed.
     Commit(Seq),
     /// Acknowledge the writes up to this entry to their clients.
     Acknowledge(Seq),
-    /// There is a message for this peer. Get it from [`Shard::plan`].
+    /// There is a message for this peer. Get it from [`ShardStateMachine::next_message`].
     Send(NodeId),
-    /// The peer cannot catch up from the WAL. Send it a snapshot, then call [`Shard::snapshot_done`].
+    /// The peer cannot catch up from the WAL. Send it a snapshot, then call
+    /// [`ShardStateMachine::on_snapshot_done`].
     Snapshot(NodeId),
     /// Propose this configuration to the metadata service as a compare-and-set on its epoch, then call
-    /// [`Shard::proposed`].
-    Propose(View),
+    /// [`ShardStateMachine::on_proposal_outcome`].
+    Propose(ReplicaConfig),
     /// A peer has a newer epoch. Fetch the shard map.
     Refresh,
-    /// Notify this node, the primary of this epoch, so that it calls [`Shard::released`]. If the notification
-    /// is lost, the node waits for the grace period.
+    /// Notify this node, the primary of this epoch, so that it calls [`ShardStateMachine::released_epoch`].
+    /// If the notification is lost, the node waits for the grace period.
     Release(NodeId, Epoch),
     /// This replica is no longer the primary. Report to pending writers that the outcome of their writes is
     /// unknown.
@@ -99,13 +101,13 @@ pub enum Action {
 }
 
 /// The state that a replica recovered from disk at startup.
-pub struct Boot {
+pub struct BootState {
     /// The local node.
     pub node: NodeId,
     /// The shard.
     pub shard: ShardId,
     /// The last durable entry.
-    pub end: Position,
+    pub end: LogPosition,
     /// The last entry that is known to be committed.
     pub committed: Seq,
     /// The highest stored epoch, or 0 for a new replica.
@@ -113,12 +115,12 @@ pub struct Boot {
     /// The current time on the node's monotonic clock.
     pub now_ms: u64,
     /// Epochs of the entries on disk.
-    pub older: Box<dyn OlderEpochs>,
+    pub epoch_lookup: Box<dyn EpochLookup>,
 }
 
 /// A replica's current role, as shown in status reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoleName {
+pub enum ReplicaRole {
     /// Orders writes and serves queries.
     Primary,
     /// A new primary that serves once it has reconciled its followers and older leases have expired.
@@ -131,7 +133,7 @@ pub enum RoleName {
     Fenced,
 }
 
-impl RoleName {
+impl ReplicaRole {
     /// The name that people see.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -147,11 +149,11 @@ impl RoleName {
 
 /// A summary of a replica's state, for status reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct ReplicaSummary {
     /// The highest stored epoch.
     pub epoch: Epoch,
     /// The current role.
-    pub role: RoleName,
+    pub role: ReplicaRole,
     /// The last durable entry.
     pub durable: Seq,
     /// The last entry that is known to be committed.
@@ -160,71 +162,71 @@ pub struct Status {
     pub last: Seq,
 }
 
-pub(crate) enum Role {
+pub(crate) enum RoleState {
     Idle,
-    Follower(Follower),
-    Primary(Box<Primary>),
+    Follower(FollowerState),
+    Primary(Box<PrimaryState>),
 }
 
 /// The protocol state machine for one replica of one shard.
-pub struct Shard {
+pub struct ShardStateMachine {
     pub(crate) node: NodeId,
     pub(crate) id: ShardId,
-    pub(crate) timing: Timing,
+    pub(crate) timing: ReplicationTiming,
     pub(crate) min_insync: usize,
-    pub(crate) view: View,
+    pub(crate) view: ReplicaConfig,
     pub(crate) stored_epoch: Epoch,
     /// The epoch that was stored when this process started. The node may have appended under it before the
     /// restart.
     pub(crate) boot_epoch: Epoch,
     pub(crate) log: LogIndex,
     pub(crate) committed: Seq,
-    pub(crate) role: Role,
+    pub(crate) role: RoleState,
     /// When this replica last acked another primary's heartbeat, which renews that primary's lease. After a
     /// restart, this is the start time, because it may have done so just before.
-    pub(crate) foreign_answer_ms: Option<u64>,
+    pub(crate) last_heartbeat_ack_ms: Option<u64>,
     /// Expiry times, on the local clock, of the read leases that this process granted as a primary. They
     /// outlive a tenure, because a replica that soon becomes primary again must still wait for the leases of
     /// removed followers.
     pub(crate) granted_until_ms: BTreeMap<NodeId, u64>,
     /// Set from when a primary steps down until it receives the new configuration.
-    pub(crate) retired: Option<Retired>,
+    pub(crate) stepped_down: Option<SteppedDownPrimary>,
     /// The epoch that this joining replica wants the primary to replace.
-    pub(crate) asks_after: Epoch,
+    pub(crate) epoch_to_replace: Epoch,
     /// The highest epoch for which the previous primary has released older leases.
-    pub(crate) released: Epoch,
+    pub(crate) released_epoch: Epoch,
     pub(crate) resigning: bool,
     /// Read leases that are based on acks sent before this time are void.
     pub(crate) grants_from_ms: u64,
     pub(crate) log_failed: bool,
-    pub(crate) flaps: Flaps,
-    pub(crate) actions: Vec<Action>,
+    pub(crate) flaps: FlapTracker,
+    pub(crate) actions: Vec<ReplicaAction>,
 }
 
-impl Shard {
+impl ShardStateMachine {
     /// Creates the state machine from the state that was recovered at startup.
     #[must_use]
-    pub fn new(boot: Boot, timing: Timing) -> Self {
+    pub fn new(boot: BootState, timing: ReplicationTiming) -> Self {
         Self {
             node: boot.node,
             id: boot.shard,
             timing,
             min_insync: 1,
-            view: View::default(),
+            view: ReplicaConfig::default(),
             stored_epoch: boot.stored_epoch,
             boot_epoch: boot.stored_epoch,
-            log: LogIndex::new(boot.end, boot.older),
+            log: LogIndex::new(boot.end, boot.epoch_lookup),
             committed: boot.committed.min(boot.end.seq),
-            role: Role::Idle,
-            foreign_answer_ms: (boot.stored_epoch > Epoch(0)).then_some(boot.now_ms),
+            role: RoleState::Idle,
+            last_heartbeat_ack_ms: (boot.stored_epoch > Epoch(0)).then_some(boot.now_ms),
             granted_until_ms: BTreeMap::new(),
-            retired: None,
-            asks_after: Epoch(0),
-            released: Epoch(0),
+            stepped_down: None,
+            epoch_to_replace: Epoch(0),
+            released_epoch: Epoch(0),
             resigning: false,
             grants_from_ms: 0,
             log_failed: false,
-            flaps: Flaps::default(),
+            flaps: FlapTracker::default(),
             actions: Vec::new(),
         }
     }
@@ -237,13 +239,13 @@ impl Shard {
 
     /// Removes and returns the pending actions.
     #[must_use]
-    pub fn actions(&mut self) -> Vec<Action> {
+    pub fn take_actions(&mut self) -> Vec<ReplicaAction> {
         std::mem::take(&mut self.actions)
     }
 
     /// Returns the configuration that the replica has adopted.
     #[must_use]
-    pub fn view(&self) -> &View {
+    pub fn view(&self) -> &ReplicaConfig {
         &self.view
     }
 
@@ -257,18 +259,18 @@ impl Shard {
     /// `false` if it has stored a later epoch, in which it may be a replica again and have entries that the
     /// primary relies on.
     #[must_use]
-    pub fn may_leave(&self, epoch: Epoch) -> bool {
-        self.view.epoch == epoch && self.stored_epoch <= epoch && !self.view.holds(self.node)
+    pub fn may_be_dropped(&self, epoch: Epoch) -> bool {
+        self.view.epoch == epoch && self.stored_epoch <= epoch && !self.view.has_replica(self.node)
     }
 
     /// Records that `epoch` is durable on this node. Older epochs are rejected from now on.
-    pub fn epoch_stored(&mut self, epoch: Epoch) {
+    pub fn on_epoch_stored(&mut self, epoch: Epoch) {
         self.stored_epoch = self.stored_epoch.max(epoch);
     }
 
     /// Adopts a configuration and returns whether it is now in effect. The configuration is ignored unless
     /// its epoch is the highest stored epoch.
-    pub fn configure(&mut self, now_ms: u64, view: View, min_insync: usize) -> bool {
+    pub fn configure(&mut self, now_ms: u64, view: ReplicaConfig, min_insync: usize) -> bool {
         self.min_insync = min_insync.max(1);
         if view.epoch != self.stored_epoch {
             return false;
@@ -276,96 +278,96 @@ impl Shard {
         if view == self.view {
             return true;
         }
-        self.release(now_ms, &view);
+        self.release_leases(now_ms, &view);
         if view.primary == Some(self.node) {
-            self.lead(now_ms, view);
-        } else if let (Some(leader), true) = (view.primary, view.holds(self.node)) {
+            self.become_primary(now_ms, view);
+        } else if let (Some(primary), true) = (view.primary, view.has_replica(self.node)) {
             self.view = view;
-            self.follow(leader);
+            self.become_follower(primary);
         } else {
             self.view = view;
-            self.step_down(Role::Idle);
+            self.switch_role(RoleState::Idle);
         }
         true
     }
 
-    fn lead(&mut self, now_ms: u64, view: View) {
-        let same_process = view.epoch > self.boot_epoch;
-        let sole = view.is_sole();
-        let former = std::mem::replace(&mut self.view, view);
-        if matches!(self.role, Role::Primary(_)) && self.view.epoch.0 == former.epoch.0 + 1 {
-            self.continue_tenure(now_ms, &former);
+    fn become_primary(&mut self, now_ms: u64, view: ReplicaConfig) {
+        let is_newer_than_boot = view.epoch > self.boot_epoch;
+        let sole = view.is_sole_replica();
+        let previous = std::mem::replace(&mut self.view, view);
+        if matches!(self.role, RoleState::Primary(_)) && self.view.epoch.0 == previous.epoch.0 + 1 {
+            self.continue_tenure(now_ms, &previous);
         } else {
             // Another replica may have been primary in an epoch that this one has not seen.
-            let first = self.view.epoch <= FIRST_EPOCH;
-            let foreign_ms = self.foreign_answer_ms.filter(|_| !(first && sole));
-            let serve_after_ms = foreign_ms.map_or(0, |at| at + self.timing.grace_ms);
+            let is_first_epoch = self.view.epoch <= FIRST_EPOCH;
+            let last_ack_ms = self.last_heartbeat_ack_ms.filter(|_| !(is_first_epoch && sole));
+            let serve_after_ms = last_ack_ms.map_or(0, |ack_ms| ack_ms + self.timing.grace_ms);
             let start = self.log.last().seq;
-            let must_renew = !(same_process || sole);
-            let before = Before::new(&former, &self.view);
-            let primary = Primary::new(now_ms, before, start, serve_after_ms, must_renew);
-            self.role = Role::Primary(Box::new(primary));
-            self.hold_for_removed(now_ms);
+            let needs_new_epoch = !(is_newer_than_boot || sole);
+            let prior_leases = PriorLeases::new(&previous, &self.view);
+            let primary = PrimaryState::new(now_ms, prior_leases, start, serve_after_ms, needs_new_epoch);
+            self.role = RoleState::Primary(Box::new(primary));
+            self.delay_acks_for_removed(now_ms);
             self.add_peers(now_ms);
-            self.use_release(now_ms);
+            self.apply_release(now_ms);
         }
-        self.advance(now_ms);
+        self.advance_commit(now_ms);
     }
 
     /// Follows `primary` in the stored epoch. Does nothing if this replica already does.
-    pub(crate) fn follow(&mut self, leader: NodeId) {
+    pub(crate) fn become_follower(&mut self, primary: NodeId) {
         let epoch = self.stored_epoch;
-        if let Role::Follower(follower) = &self.role
-            && follower.leader == leader
+        if let RoleState::Follower(follower) = &self.role
+            && follower.primary == primary
             && follower.epoch == epoch
         {
             return;
         }
-        self.step_down(Role::Follower(Follower::new(leader, epoch)));
+        self.switch_role(RoleState::Follower(FollowerState::new(primary, epoch)));
     }
 
-    fn step_down(&mut self, role: Role) {
-        if matches!(self.role, Role::Primary(_)) {
-            self.actions.push(Action::SteppedDown);
+    fn switch_role(&mut self, role: RoleState) {
+        if matches!(self.role, RoleState::Primary(_)) {
+            self.actions.push(ReplicaAction::SteppedDown);
         }
         self.role = role;
     }
 
     /// Records that entries up to `seq` are durable locally.
-    pub fn durable(&mut self, now_ms: u64, seq: Seq) {
+    pub fn on_durable(&mut self, now_ms: u64, seq: Seq) {
         let first = self.log.durable().next();
         self.log.set_durable(seq);
-        if let Role::Primary(primary) = &mut self.role
-            && let Some(appended_ms) = primary.marks.appended_ms(first).filter(|_| seq >= first)
+        if let RoleState::Primary(primary) = &mut self.role
+            && let Some(appended_ms) = primary.append_times.appended_ms(first).filter(|_| seq >= first)
         {
-            primary.disk.note(now_ms, appended_ms, self.timing.follower_timeout_ms);
+            primary.disk_latency.record(now_ms, appended_ms, self.timing.follower_timeout_ms);
         }
         match &self.role {
-            Role::Primary(_) => self.advance(now_ms),
-            Role::Follower(_) => self.commit_as_follower(),
-            Role::Idle => {}
+            RoleState::Primary(_) => self.advance_commit(now_ms),
+            RoleState::Follower(_) => self.commit_as_follower(),
+            RoleState::Idle => {}
         }
     }
 
-    /// Like [`Shard::durable`], for a notification that may be late. It is ignored if the entry has since
-    /// been truncated or replaced.
-    pub fn durable_at(&mut self, now_ms: u64, place: Position) {
-        if self.log.epoch_at(place.seq) == Some(place.epoch) {
-            self.durable(now_ms, place.seq);
+    /// Like [`ShardStateMachine::on_durable`], for a notification that may be late. It is ignored if the
+    /// entry has since been truncated or replaced.
+    pub fn on_position_durable(&mut self, now_ms: u64, position: LogPosition) {
+        if self.log.epoch_at(position.seq) == Some(position.epoch) {
+            self.on_durable(now_ms, position.seq);
         }
     }
 
     pub(crate) fn commit(&mut self, seq: Seq) {
         if seq > self.committed {
             self.committed = seq;
-            self.actions.push(Action::Commit(seq));
+            self.actions.push(ReplicaAction::Commit(seq));
         }
     }
 
     /// Formats the replica's state for test failure messages.
     #[must_use]
     pub fn describe(&self) -> String {
-        let Role::Primary(primary) = &self.role else {
+        let RoleState::Primary(primary) = &self.role else {
             return format!("{:?} {:?}", self.view, self.stored_epoch);
         };
         format!("{:?} {:?} {primary:?}", self.view, self.stored_epoch)
@@ -373,7 +375,7 @@ impl Shard {
 
     /// Returns the position of the last entry, which may not be durable yet.
     #[must_use]
-    pub fn last(&self) -> Position {
+    pub fn last_position(&self) -> LogPosition {
         self.log.last()
     }
 
@@ -388,25 +390,25 @@ impl Shard {
     pub fn may_read(&self, now_ms: u64) -> bool {
         self.view.epoch == self.stored_epoch
             && match &self.role {
-                Role::Idle => false,
-                Role::Follower(follower) => {
+                RoleState::Idle => false,
+                RoleState::Follower(follower) => {
                     self.view.in_sync.contains(&self.node) && !self.resigning && follower.may_read(now_ms)
                 }
-                Role::Primary(_) => self.primary_may_read(now_ms),
+                RoleState::Primary(_) => self.primary_may_read(now_ms),
             }
     }
 
     /// Returns a summary of the replica's state, for status reports and readiness checks.
     #[must_use]
-    pub fn status(&self, now_ms: u64) -> Status {
+    pub fn status(&self, now_ms: u64) -> ReplicaSummary {
         let role = match &self.role {
-            Role::Idle => RoleName::Fenced,
-            Role::Follower(_) if self.view.in_sync.contains(&self.node) => RoleName::Follower,
-            Role::Follower(_) => RoleName::Joining,
-            Role::Primary(primary) if primary.is_serving(now_ms) => RoleName::Primary,
-            Role::Primary(_) => RoleName::Reconciling,
+            RoleState::Idle => ReplicaRole::Fenced,
+            RoleState::Follower(_) if self.view.in_sync.contains(&self.node) => ReplicaRole::Follower,
+            RoleState::Follower(_) => ReplicaRole::Joining,
+            RoleState::Primary(primary) if primary.is_serving(now_ms) => ReplicaRole::Primary,
+            RoleState::Primary(_) => ReplicaRole::Reconciling,
         };
-        Status {
+        ReplicaSummary {
             epoch: self.stored_epoch,
             role,
             durable: self.log.durable(),

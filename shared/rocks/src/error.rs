@@ -18,7 +18,7 @@ pub enum Error {
         path: String,
     },
     /// Stored data is missing, fails its checksum or cannot be decoded.
-    #[error("{path} is damaged: {message}")]
+    #[error("{path} is corrupt: {message}")]
     Corruption {
         /// The directory or file.
         path: String,
@@ -39,7 +39,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn at(path: &Path, error: &rocksdb::Error) -> Self {
+    pub(crate) fn from_rocksdb(path: &Path, error: &rocksdb::Error) -> Self {
         let (path, message) = (path.display().to_string(), error.to_string());
         if message.contains("lock hold by current process") || message.contains("While lock file") {
             return Self::Locked { path };
@@ -64,7 +64,7 @@ impl Error {
 
     /// Returns whether this is a corruption error that does not mention an SST file.
     #[must_use]
-    pub fn names_no_file(&self) -> bool {
+    pub fn is_unattributed_corruption(&self) -> bool {
         matches!(self, Self::Corruption { message, .. } if !message.contains(".sst"))
     }
 

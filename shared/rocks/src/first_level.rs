@@ -3,15 +3,15 @@
 //! L0 holds flushed memtables and the ingested files that overlap them. Its files may overlap each other, so
 //! every iterator over a column family seeks in all of them. A file that cannot be opened, or cannot be read
 //! at its next key, therefore also fails reads of smaller keys. RocksDB never drops such a file, but
-//! [`crate::unlist`] can.
+//! [`crate::remove_from_manifest`] can.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use rocksdb::ReadOptions;
 
-use crate::logs::{manifest, unreadable};
-use crate::{Broken, Error, Options, Rocks, unlist};
+use crate::logs::{current_manifest, read_error};
+use crate::{CorruptSst, Error, RocksDb, RocksOptions, remove_from_manifest};
 
 /// Returns the L0 files of `families` that are missing, truncated, unreadable at their start, or listed in
 /// `dropped`.
@@ -24,135 +24,145 @@ use crate::{Broken, Error, Options, Rocks, unlist};
 ///
 /// # Errors
 /// Returns an [`Error`] if the database cannot be opened or I/O fails.
-pub fn broken_in_first_level(
+pub fn find_corrupt_level0_files(
     path: &Path,
-    options: &Options,
+    options: &RocksOptions,
     families: &[&str],
-    let_go: &BTreeSet<String>,
-    most_bytes: u64,
-    aside: &Path,
-) -> Result<Vec<Broken>, Error> {
-    let (mut others, mut first) = (Vec::new(), Vec::new());
+    dropped: &BTreeSet<String>,
+    max_scan_bytes: u64,
+    scratch_dir: &Path,
+) -> Result<Vec<CorruptSst>, Error> {
+    let (mut excluded, mut level0) = (Vec::new(), Vec::new());
     {
-        let rocks = Rocks::open_read_only(path, options)?;
+        let rocks = RocksDb::open_read_only(path, options)?;
         for family in options.families.iter().map(|family| family.name) {
-            for file in rocks.every_file(family)? {
-                let is_asked = file.level == 0 && families.contains(&family);
-                if is_asked { &mut first } else { &mut others }.push(file);
+            for file in rocks.all_files(family)? {
+                let is_candidate = file.level == 0 && families.contains(&family);
+                if is_candidate { &mut level0 } else { &mut excluded }.push(file);
             }
         }
     }
-    let (mut there, mut broken): (Vec<_>, Vec<_>) =
-        first.into_iter().partition(|file| file.is_there && !let_go.contains(&file.name));
-    if there.is_empty() {
-        return Ok(broken);
+    let (mut present, mut corrupt): (Vec<_>, Vec<_>) =
+        level0.into_iter().partition(|file| file.is_present && !dropped.contains(&file.name));
+    if present.is_empty() {
+        return Ok(corrupt);
     }
-    others.extend(broken.iter().cloned());
-    clear(aside)?;
-    if let Err(error) = link(path, aside, &there) {
-        tracing::warn!(%error, "files of RocksDB's first level are not looked at before it is opened");
-        clear(aside)?;
-        return Ok(broken);
+    excluded.extend(corrupt.iter().cloned());
+    remove_scratch_dir(scratch_dir)?;
+    if let Err(error) = link_files(path, scratch_dir, &present) {
+        tracing::warn!(%error, "skipping the corruption check of RocksDB L0 files; cannot link them into a temporary directory");
+        remove_scratch_dir(scratch_dir)?;
+        return Ok(corrupt);
     }
-    let aside = Aside { path: aside, options, families };
-    let found = unlist(aside.path, &others).and_then(|()| aside.find(&mut there, most_bytes));
-    clear(aside.path)?;
-    broken.extend(found?);
-    Ok(broken)
+    let probe = Level0Probe { path: scratch_dir, options, families };
+    let found = remove_from_manifest(probe.path, &excluded)
+        .and_then(|()| probe.find_corrupt(&mut present, max_scan_bytes));
+    remove_scratch_dir(probe.path)?;
+    corrupt.extend(found?);
+    Ok(corrupt)
 }
 
 /// Hard-links `files` into `scratch_dir`, and copies the MANIFEST and `CURRENT` there.
-fn link(path: &Path, aside: &Path, files: &[Broken]) -> Result<(), Error> {
-    let made = std::fs::create_dir_all(aside);
-    made.map_err(|error| unreadable(aside, &error))?;
-    let list = manifest(path)?;
-    for copied in [list.as_path(), &path.join("CURRENT")] {
-        let copy = std::fs::copy(copied, aside.join(copied.file_name().unwrap_or_default()));
-        copy.map_err(|error| unreadable(copied, &error))?;
+fn link_files(path: &Path, scratch_dir: &Path, files: &[CorruptSst]) -> Result<(), Error> {
+    let created = std::fs::create_dir_all(scratch_dir);
+    created.map_err(|error| read_error(scratch_dir, &error))?;
+    let manifest_path = current_manifest(path)?;
+    for copied in [manifest_path.as_path(), &path.join("CURRENT")] {
+        let copy = std::fs::copy(copied, scratch_dir.join(copied.file_name().unwrap_or_default()));
+        copy.map_err(|error| read_error(copied, &error))?;
     }
     for file in files {
         let linked = path.join(&file.name);
-        std::fs::hard_link(&linked, aside.join(&file.name)).map_err(|error| unreadable(&linked, &error))?;
+        std::fs::hard_link(&linked, scratch_dir.join(&file.name))
+            .map_err(|error| read_error(&linked, &error))?;
     }
     Ok(())
 }
 
-fn clear(aside: &Path) -> Result<(), Error> {
-    match std::fs::remove_dir_all(aside) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(unreadable(aside, &error)),
+fn remove_scratch_dir(scratch_dir: &Path) -> Result<(), Error> {
+    match std::fs::remove_dir_all(scratch_dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(read_error(scratch_dir, &error)),
         _ => Ok(()),
     }
 }
 
 /// A temporary database that contains only the L0 files to check.
-struct Aside<'a> {
+struct Level0Probe<'a> {
     path: &'a Path,
-    options: &'a Options,
+    options: &'a RocksOptions,
     families: &'a [&'a str],
 }
 
-impl Aside<'_> {
-    fn find(&self, files: &mut Vec<Broken>, most_bytes: u64) -> Result<Vec<Broken>, Error> {
-        let mut found = self.failing(files, false)?;
+impl Level0Probe<'_> {
+    fn find_corrupt(
+        &self,
+        files: &mut Vec<CorruptSst>,
+        max_scan_bytes: u64,
+    ) -> Result<Vec<CorruptSst>, Error> {
+        let mut found = self.extract_failing(files, false)?;
         files.sort_by_key(|file| file.bytes);
-        let mut read = 0;
-        let is_too_much = |file: &mut Broken| {
-            read += file.bytes;
-            read > most_bytes
+        let mut total_bytes = 0;
+        let exceeds_limit = |file: &mut CorruptSst| {
+            total_bytes += file.bytes;
+            total_bytes > max_scan_bytes
         };
-        let passed: Vec<Broken> = files.extract_if(.., is_too_much).collect();
+        let skipped: Vec<CorruptSst> = files.extract_if(.., exceeds_limit).collect();
         if !files.is_empty() {
-            unlist(self.path, &passed)?;
-            found.extend(self.failing(files, true)?);
+            remove_from_manifest(self.path, &skipped)?;
+            found.extend(self.extract_failing(files, true)?);
         }
         Ok(found)
     }
 
     /// Repeatedly reads the database and removes the files that fail, until a read succeeds. Returns the
     /// removed files.
-    fn failing(&self, files: &mut Vec<Broken>, as_a_whole: bool) -> Result<Vec<Broken>, Error> {
+    fn extract_failing(
+        &self,
+        files: &mut Vec<CorruptSst>,
+        full_scan: bool,
+    ) -> Result<Vec<CorruptSst>, Error> {
         let mut found = Vec::new();
         while !files.is_empty()
-            && let Some(failed) = self.read(as_a_whole)?
+            && let Some(failed) = self.read_families(full_scan)?
         {
             // If the error mentions no file, all remaining files are suspect.
             let is_named = files.iter().any(|file| failed.contains(&file.name));
-            let out: Vec<Broken> =
+            let removed: Vec<CorruptSst> =
                 files.extract_if(.., |file| !is_named || failed.contains(&file.name)).collect();
-            unlist(self.path, &out)?;
-            found.extend(out);
+            remove_from_manifest(self.path, &removed)?;
+            found.extend(removed);
         }
         Ok(found)
     }
 
     /// Reads all column families. Returns the files that corruption errors mentioned, or `None` if no error
     /// occurred.
-    fn read(&self, as_a_whole: bool) -> Result<Option<BTreeSet<String>>, Error> {
-        let rocks = Rocks::open_read_only(self.path, self.options)?;
+    fn read_families(&self, full_scan: bool) -> Result<Option<BTreeSet<String>>, Error> {
+        let rocks = RocksDb::open_read_only(self.path, self.options)?;
         let mut has_failed = false;
         for family in self.families {
-            match rocks.read_hidden(family, as_a_whole) {
+            match rocks.read_ignoring_range_deletes(family, full_scan) {
                 Err(error) if error.is_corruption() => has_failed = true,
-                read => read?,
+                result => result?,
             }
         }
-        Ok(has_failed.then(|| rocks.suspects()))
+        Ok(has_failed.then(|| rocks.suspect_names()))
     }
 }
 
-impl Rocks {
+impl RocksDb {
     /// Reads the first entry of a column family, or all entries if `full_scan` is set. Includes range-deleted
     /// entries, because other reads may still load their blocks.
-    fn read_hidden(&self, family: &str, as_a_whole: bool) -> Result<(), Error> {
+    fn read_ignoring_range_deletes(&self, family: &str, full_scan: bool) -> Result<(), Error> {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
-        #[expect(deprecated, reason = "deprecated for speed alone")]
+        #[expect(deprecated, reason = "deprecated only for performance reasons")]
         options.set_ignore_range_deletions(true);
-        let mut all = self.db.raw_iterator_cf_opt(&self.family(family)?, options);
-        all.seek_to_first();
-        while as_a_whole && all.valid() {
-            all.next();
+        let mut iterator = self.db.raw_iterator_cf_opt(&self.family_handle(family)?, options);
+        iterator.seek_to_first();
+        while full_scan && iterator.valid() {
+            iterator.next();
         }
-        self.wrap(all.status())
+        self.convert_result(iterator.status())
     }
 }

@@ -10,22 +10,24 @@ use std::path::Path;
 
 use tricord_model::codec::{Reader, Writer};
 
-use crate::logs::{BLOCK_BYTES, HEADER_BYTES, damaged, manifest, mask, unreadable, verify_log};
-use crate::{Broken, Error};
+use crate::logs::{
+    BLOCK_BYTES, HEADER_BYTES, corruption_error, current_manifest, mask_crc, read_error, verify_log,
+};
+use crate::{CorruptSst, Error};
 
 /// Field tags of a MANIFEST record (RocksDB's `VersionEdit`).
-const COMPARATOR: u64 = 1;
-const LOG_NUMBER: u64 = 2;
-const NEXT_FILE: u64 = 3;
-const LAST_SEQUENCE: u64 = 4;
-const DELETED_FILE: u64 = 6;
-const PREVIOUS_LOG: u64 = 9;
-const MIN_LOG: u64 = 10;
-const FAMILY: u64 = 200;
-const FAMILY_ADDED: u64 = 201;
-const MAX_FAMILY: u64 = 203;
+const TAG_COMPARATOR: u64 = 1;
+const TAG_LOG_NUMBER: u64 = 2;
+const TAG_NEXT_FILE: u64 = 3;
+const TAG_LAST_SEQUENCE: u64 = 4;
+const TAG_DELETED_FILE: u64 = 6;
+const TAG_PREVIOUS_LOG: u64 = 9;
+const TAG_MIN_LOG: u64 = 10;
+const TAG_FAMILY: u64 = 200;
+const TAG_FAMILY_ADDED: u64 = 201;
+const TAG_MAX_FAMILY: u64 = 203;
 /// A field whose tag has this bit is length-prefixed and can be skipped.
-const IGNORABLE: u64 = 1 << 13;
+const TAG_IGNORABLE_MASK: u64 = 1 << 13;
 
 /// Atomically removes `files` from the MANIFEST of a closed database.
 ///
@@ -35,32 +37,35 @@ const IGNORABLE: u64 = 1 << 13;
 /// # Errors
 /// Returns [`Error::Corruption`] if the MANIFEST is corrupt or does not have the files' column families, or
 /// [`Error::Other`] if it cannot be written.
-pub fn unlist(dir: &Path, files: &[Broken]) -> Result<(), Error> {
-    let path = manifest(dir)?;
+pub fn remove_from_manifest(dir: &Path, files: &[CorruptSst]) -> Result<(), Error> {
+    let path = current_manifest(dir)?;
     let torn = verify_log(&path)?.torn_bytes as usize;
-    let mut list = std::fs::read(&path).map_err(|error| unreadable(&path, &error))?;
-    list.truncate(list.len().saturating_sub(torn));
-    let families = families(&list);
+    let mut contents = std::fs::read(&path).map_err(|error| read_error(&path, &error))?;
+    contents.truncate(contents.len().saturating_sub(torn));
+    let family_ids = parse_family_ids(&contents);
     for file in files {
         let number = file.name.strip_suffix(".sst").and_then(|number| number.parse::<u64>().ok());
-        let (Some(number), Some(family)) = (number, families.get(&file.family)) else {
-            return Err(damaged(&path, &format!("it does not say what {} belongs to", file.name)));
+        let (Some(number), Some(family_id)) = (number, family_ids.get(&file.family)) else {
+            return Err(corruption_error(
+                &path,
+                &format!("cannot determine the file number or column family of {}", file.name),
+            ));
         };
         let mut record = Vec::new();
         let mut writer = Writer::new(&mut record);
-        for part in [DELETED_FILE, u64::from(file.level), number, FAMILY, *family] {
-            writer.u64(part);
+        for value in [TAG_DELETED_FILE, u64::from(file.level), number, TAG_FAMILY, *family_id] {
+            writer.u64(value);
         }
-        append(&mut list, &record);
+        append_record(&mut contents, &record);
     }
-    tricord_files::replace(&path, &list).map_err(|error| Error::Other {
+    tricord_files::replace(&path, &contents).map_err(|error| Error::Other {
         path: path.display().to_string(),
         message: format!("cannot be written: {error}"),
     })
 }
 
 /// Appends a record in RocksDB's log format, splitting it into fragments at block boundaries.
-fn append(log: &mut Vec<u8>, record: &[u8]) {
+fn append_record(log: &mut Vec<u8>, record: &[u8]) {
     let mut rest = record;
     let mut is_first = true;
     loop {
@@ -79,7 +84,7 @@ fn append(log: &mut Vec<u8>, record: &[u8]) {
         };
         let mut covered = vec![kind];
         covered.extend_from_slice(fragment);
-        log.extend_from_slice(&mask(crc32c::crc32c(&covered)).to_le_bytes());
+        log.extend_from_slice(&mask_crc(crc32c::crc32c(&covered)).to_le_bytes());
         log.extend_from_slice(&(fragment.len() as u16).to_le_bytes());
         log.extend_from_slice(&covered);
         (rest, is_first) = (after, false);
@@ -90,10 +95,10 @@ fn append(log: &mut Vec<u8>, record: &[u8]) {
 }
 
 /// Returns the column family IDs by name. The caller must have verified the MANIFEST's checksums.
-fn families(list: &[u8]) -> HashMap<String, u64> {
-    let mut found = HashMap::from([("default".to_owned(), 0)]);
+fn parse_family_ids(contents: &[u8]) -> HashMap<String, u64> {
+    let mut ids = HashMap::from([("default".to_owned(), 0)]);
     let mut record = Vec::new();
-    for block in list.chunks(BLOCK_BYTES) {
+    for block in contents.chunks(BLOCK_BYTES) {
         let mut rest = block;
         while let Some((header, after)) = rest.split_first_chunk::<HEADER_BYTES>() {
             let [_, _, _, _, low, high, kind] = *header;
@@ -101,29 +106,30 @@ fn families(list: &[u8]) -> HashMap<String, u64> {
             let Some((fragment, after)) = after.split_at_checked(len).filter(|_| kind > 0) else { break };
             record.extend_from_slice(fragment);
             if matches!(kind, 1 | 4) {
-                found.extend(family(&record));
+                ids.extend(parse_added_family(&record));
                 record.clear();
             }
             rest = after;
         }
     }
-    found
+    ids
 }
 
 /// Returns the name and ID of the column family that a record adds, if any. Such a record lists no files.
 /// RocksDB encodes integers and byte strings in the same way as Tricord's codec.
-fn family(record: &[u8]) -> Option<(String, u64)> {
+fn parse_added_family(record: &[u8]) -> Option<(String, u64)> {
     let mut rest = Reader::new(record);
     let (mut name, mut number) = (None, None);
     while !rest.is_empty() {
         match rest.u64().ok()? {
-            LOG_NUMBER | NEXT_FILE | LAST_SEQUENCE | PREVIOUS_LOG | MIN_LOG | MAX_FAMILY => {
+            TAG_LOG_NUMBER | TAG_NEXT_FILE | TAG_LAST_SEQUENCE | TAG_PREVIOUS_LOG | TAG_MIN_LOG
+            | TAG_MAX_FAMILY => {
                 rest.u64().ok()?;
             }
-            FAMILY => number = Some(rest.u64().ok()?),
-            FAMILY_ADDED => name = Some(String::from_utf8_lossy(rest.bytes().ok()?).into_owned()),
-            COMPARATOR => drop(rest.bytes().ok()?),
-            tag if tag & IGNORABLE > 0 => drop(rest.bytes().ok()?),
+            TAG_FAMILY => number = Some(rest.u64().ok()?),
+            TAG_FAMILY_ADDED => name = Some(String::from_utf8_lossy(rest.bytes().ok()?).into_owned()),
+            TAG_COMPARATOR => drop(rest.bytes().ok()?),
+            tag if tag & TAG_IGNORABLE_MASK > 0 => drop(rest.bytes().ok()?),
             _ => break,
         }
     }
@@ -135,22 +141,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_go_over_the_borders_of_blocks() {
+    fn records_span_block_boundaries() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        for before in [0, BLOCK_BYTES - 8, BLOCK_BYTES - 7, BLOCK_BYTES - 3, 5 * BLOCK_BYTES] {
+        for prefix_len in [0, BLOCK_BYTES - 8, BLOCK_BYTES - 7, BLOCK_BYTES - 3, 5 * BLOCK_BYTES] {
             let mut log = Vec::new();
-            while log.len() < before {
-                let left = (before - log.len()).saturating_sub(HEADER_BYTES).min(1000);
-                append(&mut log, &vec![7; left]);
+            while log.len() < prefix_len {
+                let left = (prefix_len - log.len()).saturating_sub(HEADER_BYTES).min(1000);
+                append_record(&mut log, &vec![7; left]);
             }
             std::fs::write(&path, &log).unwrap();
             let records = verify_log(&path).unwrap().records;
-            append(&mut log, &vec![9; 2 * BLOCK_BYTES]);
-            append(&mut log, b"x");
+            append_record(&mut log, &vec![9; 2 * BLOCK_BYTES]);
+            append_record(&mut log, b"x");
             std::fs::write(&path, &log).unwrap();
             let report = verify_log(&path).unwrap();
-            assert_eq!((report.records, report.torn_bytes), (records + 2, 0), "behind {before} bytes");
+            assert_eq!((report.records, report.torn_bytes), (records + 2, 0), "after {prefix_len} bytes");
         }
     }
 }

@@ -7,12 +7,12 @@ use rocksdb::{
 
 /// Number of L0 files at which writes slow down if corruption is tolerated. It is high because a corrupt file
 /// can block compaction.
-const MANY_FILES: i32 = 1000;
+const TOLERANT_L0_SLOWDOWN_FILES: i32 = 1000;
 
 /// The definition of a column family. Column families are fixed at compile time, and never created per
 /// tenant, shard or window.
 #[derive(Clone, Copy, Debug)]
-pub struct Family {
+pub struct ColumnFamilySpec {
     /// Name by which callers refer to the column family.
     pub name: &'static str,
     /// Whether blocks are compressed. Disable it if the values are already compressed.
@@ -25,12 +25,12 @@ pub struct Family {
 
 /// Options for opening a database.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct RocksOptions {
     /// The column families, in addition to RocksDB's default one.
-    pub families: Vec<Family>,
+    pub families: Vec<ColumnFamilySpec>,
     /// Names of the column families that use small SST files, so that compaction rewrites little unchanged
     /// data.
-    pub small_files: &'static [&'static str],
+    pub small_file_families: &'static [&'static str],
     /// Size of the shared block cache, in bytes.
     pub block_cache_bytes: usize,
     /// Total size of the write buffers of all column families, in bytes.
@@ -44,37 +44,37 @@ pub struct Options {
     /// Whether to open the database even if SST files are corrupt or missing. Only the reads that need those
     /// files then fail. In this mode RocksDB does not report a corrupt MANIFEST or WAL; check them with
     /// [`crate::verify_logs`].
-    pub tolerant: bool,
+    pub tolerate_corruption: bool,
     /// Whether unsynced writes stay in process memory, so that exiting without closing the database loses
     /// them as a power failure would. For tests.
-    pub holds_unsynced: bool,
+    pub buffer_unsynced_writes: bool,
 }
 
-impl Default for Options {
+impl Default for RocksOptions {
     fn default() -> Self {
         Self {
             families: Vec::new(),
-            small_files: &[],
+            small_file_families: &[],
             block_cache_bytes: 64 << 20,
             write_buffer_bytes: 32 << 20,
             max_open_files: 4096,
             rate_bytes_per_second: 0,
             create: true,
-            tolerant: false,
-            holds_unsynced: false,
+            tolerate_corruption: false,
+            buffer_unsynced_writes: false,
         }
     }
 }
 
-pub(crate) fn build(options: &Options) -> (rocksdb::Options, Vec<(&'static str, rocksdb::Options)>) {
+pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static str, rocksdb::Options)>) {
     let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
     let mut db = rocksdb::Options::default();
     db.create_if_missing(options.create);
     db.create_missing_column_families(true);
-    db.set_paranoid_checks(!options.tolerant);
+    db.set_paranoid_checks(!options.tolerate_corruption);
     // A crash may leave a partial record at the end of RocksDB's WAL. Anything else is corruption and must
     // not be skipped.
-    db.set_manual_wal_flush(options.holds_unsynced);
+    db.set_manual_wal_flush(options.buffer_unsynced_writes);
     db.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     db.set_max_open_files(options.max_open_files);
     // RocksDB preallocates its WAL up to this size, and by default preallocates 4 MiB for the MANIFEST.
@@ -101,7 +101,7 @@ pub(crate) fn build(options: &Options) -> (rocksdb::Options, Vec<(&'static str, 
     (db, families.collect())
 }
 
-fn family_options(family: &Family, cache: &Cache, options: &Options) -> rocksdb::Options {
+fn family_options(family: &ColumnFamilySpec, cache: &Cache, options: &RocksOptions) -> rocksdb::Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(family.block_bytes);
@@ -114,22 +114,26 @@ fn family_options(family: &Family, cache: &Cache, options: &Options) -> rocksdb:
         table.set_bloom_filter(10.0, false);
         table.set_whole_key_filtering(true);
     }
-    let mut own = rocksdb::Options::default();
-    own.set_block_based_table_factory(&table);
-    own.set_write_buffer_size((options.write_buffer_bytes / 2).max(1 << 20));
-    own.set_target_file_size_base(if options.small_files.contains(&family.name) {
+    let mut cf_options = rocksdb::Options::default();
+    cf_options.set_block_based_table_factory(&table);
+    cf_options.set_write_buffer_size((options.write_buffer_bytes / 2).max(1 << 20));
+    cf_options.set_target_file_size_base(if options.small_file_families.contains(&family.name) {
         2 << 20
     } else {
         64 << 20
     });
-    own.set_level_compaction_dynamic_level_bytes(true);
-    if options.tolerant {
+    cf_options.set_level_compaction_dynamic_level_bytes(true);
+    if options.tolerate_corruption {
         // Compaction retries unreadable files forever, and writes must not stall on it.
-        own.set_level_zero_slowdown_writes_trigger(MANY_FILES);
-        own.set_level_zero_stop_writes_trigger(2 * MANY_FILES);
-        own.set_soft_pending_compaction_bytes_limit(0);
-        own.set_hard_pending_compaction_bytes_limit(0);
+        cf_options.set_level_zero_slowdown_writes_trigger(TOLERANT_L0_SLOWDOWN_FILES);
+        cf_options.set_level_zero_stop_writes_trigger(2 * TOLERANT_L0_SLOWDOWN_FILES);
+        cf_options.set_soft_pending_compaction_bytes_limit(0);
+        cf_options.set_hard_pending_compaction_bytes_limit(0);
     }
-    own.set_compression_type(if family.compress { DBCompressionType::Zstd } else { DBCompressionType::None });
-    own
+    cf_options.set_compression_type(if family.compress {
+        DBCompressionType::Zstd
+    } else {
+        DBCompressionType::None
+    });
+    cf_options
 }

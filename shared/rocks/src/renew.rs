@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rocksdb::{BoundColumnFamily, WriteBatch, WriteOptions};
 
-use crate::{Db, Error, Rocks};
+use crate::{Error, RawDb, RocksDb};
 
 /// The key that marks a rewrite as complete. All other keys must be smaller.
 pub const LAST_KEY: [u8; 8] = [0xff; 8];
@@ -20,97 +20,105 @@ pub const LAST_KEY: [u8; 8] = [0xff; 8];
 const BATCH_BYTES: usize = 1 << 20;
 
 /// A logical column family of an open database.
-pub(crate) struct Open {
+pub(crate) struct OpenColumnFamily {
     pub(crate) name: &'static str,
     pub(crate) options: rocksdb::Options,
     /// Version of the active physical column family, starting at 1.
-    number: AtomicU32,
+    version: AtomicU32,
 }
 
 /// The writer for the new contents of a column family.
-pub struct Fresh<'a> {
-    db: &'a Db,
+pub struct ColumnFamilyRewrite<'a> {
+    db: &'a RawDb,
     path: &'a Path,
     handle: Arc<BoundColumnFamily<'a>>,
     batch: WriteBatch,
 }
 
 /// Returns RocksDB's name for a version of a logical column family.
-fn own_name(name: &str, number: u32) -> String {
-    if number <= 1 { name.to_owned() } else { format!("{name}~{number}") }
+fn physical_name(name: &str, version: u32) -> String {
+    if version <= 1 { name.to_owned() } else { format!("{name}~{version}") }
 }
 
 /// Parses the version from a physical name. Returns `None` if it does not belong to the logical column family
 /// `name`.
-fn number_of(name: &str, own: &str) -> Option<u32> {
-    match own.strip_prefix(name)? {
+fn parse_version(name: &str, physical: &str) -> Option<u32> {
+    match physical.strip_prefix(name)? {
         "" => Some(1),
-        rest => rest.strip_prefix('~')?.parse().ok().filter(|number| *number > 1),
+        rest => rest.strip_prefix('~')?.parse().ok().filter(|version| *version > 1),
     }
 }
 
 /// Returns the physical column families on disk. Returns an empty list on failure, because opening the
 /// database then reports the error.
-pub(crate) fn listed(options: &rocksdb::Options, path: &Path) -> Vec<String> {
-    if path.join("CURRENT").exists() { Db::list_cf(options, path).unwrap_or_default() } else { Vec::new() }
+pub(crate) fn list_families(options: &rocksdb::Options, path: &Path) -> Vec<String> {
+    if path.join("CURRENT").exists() { RawDb::list_cf(options, path).unwrap_or_default() } else { Vec::new() }
 }
 
 /// Returns the existing physical names of a logical column family, or the name to create if there are none.
-pub(crate) fn own_names(name: &'static str, listed: &[String]) -> Vec<String> {
+pub(crate) fn physical_names(name: &'static str, existing: &[String]) -> Vec<String> {
     let mut found: Vec<String> =
-        listed.iter().filter(|own| number_of(name, own).is_some()).cloned().collect();
+        existing.iter().filter(|physical| parse_version(name, physical).is_some()).cloned().collect();
     if found.is_empty() {
         found.push(name.to_owned());
     }
     found
 }
 
-impl Open {
+impl OpenColumnFamily {
     /// Selects the highest version that has its end marker. A version whose marker is unreadable also counts
     /// as complete, because reads will reveal any missing data.
-    pub(crate) fn choose(db: &Db, name: &'static str, options: rocksdb::Options, listed: &[String]) -> Self {
-        let mut numbers: Vec<u32> =
-            own_names(name, listed).iter().filter_map(|own| number_of(name, own)).collect();
-        numbers.sort_unstable_by(|a, b| b.cmp(a));
-        let is_whole = |number: u32| {
-            let handle = db.cf_handle(&own_name(name, number));
-            number == 1
+    pub(crate) fn select_active(
+        db: &RawDb,
+        name: &'static str,
+        options: rocksdb::Options,
+        existing: &[String],
+    ) -> Self {
+        let mut versions: Vec<u32> = physical_names(name, existing)
+            .iter()
+            .filter_map(|physical| parse_version(name, physical))
+            .collect();
+        versions.sort_unstable_by(|a, b| b.cmp(a));
+        let is_complete = |version: u32| {
+            let handle = db.cf_handle(&physical_name(name, version));
+            version == 1
                 || handle.is_some_and(|handle| !matches!(db.get_pinned_cf(&handle, LAST_KEY), Ok(None)))
         };
-        let whole = numbers.iter().copied().find(|number| is_whole(*number));
-        let number = whole.or(numbers.first().copied()).unwrap_or(1);
-        Self { name, options, number: AtomicU32::new(number) }
+        let complete = versions.iter().copied().find(|version| is_complete(*version));
+        let version = complete.or(versions.first().copied()).unwrap_or(1);
+        Self { name, options, version: AtomicU32::new(version) }
     }
 
     /// Returns RocksDB's name for the active version.
-    pub(crate) fn own_name(&self) -> String {
-        own_name(self.name, self.number.load(Ordering::Acquire))
+    pub(crate) fn physical_name(&self) -> String {
+        physical_name(self.name, self.version.load(Ordering::Acquire))
     }
 
     /// Returns the handle of the active version.
-    pub(crate) fn handle<'a>(&self, db: &'a Db) -> Option<Arc<BoundColumnFamily<'a>>> {
+    pub(crate) fn handle<'a>(&self, db: &'a RawDb) -> Option<Arc<BoundColumnFamily<'a>>> {
         loop {
-            let number = self.number.load(Ordering::Acquire);
-            let handle = match number {
+            let version = self.version.load(Ordering::Acquire);
+            let handle = match version {
                 1 => db.cf_handle(self.name),
-                number => db.cf_handle(&own_name(self.name, number)),
+                version => db.cf_handle(&physical_name(self.name, version)),
             };
             // Retry if a concurrent rewrite has just replaced this version.
-            if handle.is_some() || number == self.number.load(Ordering::Acquire) {
+            if handle.is_some() || version == self.version.load(Ordering::Acquire) {
                 return handle;
             }
         }
     }
 }
 
-impl Rocks {
+impl RocksDb {
     /// Drops the superseded or incomplete versions that remain after a crash.
-    pub(crate) fn drop_leftovers(&self, listed: &[String]) -> Result<(), Error> {
+    pub(crate) fn drop_inactive_families(&self, existing: &[String]) -> Result<(), Error> {
         for family in &self.families {
-            let counts = family.own_name();
-            let left = own_names(family.name, listed).into_iter().filter(|own| *own != counts);
-            for own in left {
-                self.wrap(self.db.drop_cf(&own))?;
+            let active = family.physical_name();
+            let leftovers =
+                physical_names(family.name, existing).into_iter().filter(|physical| *physical != active);
+            for physical in leftovers {
+                self.convert_result(self.db.drop_cf(&physical))?;
             }
         }
         Ok(())
@@ -122,50 +130,51 @@ impl Rocks {
     ///
     /// # Errors
     /// Returns the error of `fill`, or an [`Error`] on I/O failure. The column family is then unchanged.
-    pub fn renew<E: From<Error>>(
+    pub fn rewrite_family<E: From<Error>>(
         &self,
         family: &str,
-        fill: &mut dyn FnMut(&mut Fresh<'_>) -> Result<(), E>,
+        fill: &mut dyn FnMut(&mut ColumnFamilyRewrite<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let open = self.open_family(family)?;
-        let (former, number) = (open.own_name(), open.number.load(Ordering::Acquire) + 1);
-        let own = own_name(open.name, number);
-        if self.db.cf_handle(&own).is_some() {
+        let state = self.family_state(family)?;
+        let (previous, version) = (state.physical_name(), state.version.load(Ordering::Acquire) + 1);
+        let physical = physical_name(state.name, version);
+        if self.db.cf_handle(&physical).is_some() {
             // An earlier attempt failed and could not clean up.
-            self.wrap(self.db.drop_cf(&own))?;
+            self.convert_result(self.db.drop_cf(&physical))?;
         }
-        self.wrap(self.db.create_cf(&own, &open.options))?;
-        let filled = self.fill(&own, fill);
+        self.convert_result(self.db.create_cf(&physical, &state.options))?;
+        let filled = self.fill_family(&physical, fill);
         if let Err(error) = filled {
-            if let Err(error) = self.db.drop_cf(&own) {
-                tracing::warn!(family = own, %error, "a family that was not finished cannot be dropped");
+            if let Err(error) = self.db.drop_cf(&physical) {
+                tracing::warn!(family = physical, %error, "cannot drop the incomplete column family of a failed rewrite");
             }
             return Err(error);
         }
-        open.number.store(number, Ordering::Release);
+        state.version.store(version, Ordering::Release);
         // Existing readers keep their handles to the previous version and can continue.
-        if let Err(error) = self.db.drop_cf(&former) {
-            tracing::warn!(family = former, %error, "a family that was rewritten is dropped with the next start");
+        if let Err(error) = self.db.drop_cf(&previous) {
+            tracing::warn!(family = previous, %error, "cannot drop the old column family after a rewrite; it will be dropped at the next startup");
         }
         Ok(())
     }
 
-    fn fill<E: From<Error>>(
+    fn fill_family<E: From<Error>>(
         &self,
-        own: &str,
-        fill: &mut dyn FnMut(&mut Fresh<'_>) -> Result<(), E>,
+        physical: &str,
+        fill: &mut dyn FnMut(&mut ColumnFamilyRewrite<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let handle = self.db.cf_handle(own);
-        let handle = handle.ok_or_else(|| Error::Invalid(format!("no column family {own:?}")))?;
-        let mut fresh = Fresh { db: &self.db, path: self.path(), handle, batch: WriteBatch::default() };
-        fill(&mut fresh)?;
-        let Fresh { batch, handle, .. } = &mut fresh;
+        let handle = self.db.cf_handle(physical);
+        let handle = handle.ok_or_else(|| Error::Invalid(format!("no column family {physical:?}")))?;
+        let mut rewrite =
+            ColumnFamilyRewrite { db: &self.db, path: self.path(), handle, batch: WriteBatch::default() };
+        fill(&mut rewrite)?;
+        let ColumnFamilyRewrite { batch, handle, .. } = &mut rewrite;
         batch.put_cf(handle, LAST_KEY, b"");
-        Ok(fresh.write(true)?)
+        Ok(rewrite.write(true)?)
     }
 }
 
-impl Fresh<'_> {
+impl ColumnFamilyRewrite<'_> {
     /// Writes a key-value pair. The key must be smaller than [`LAST_KEY`].
     ///
     /// # Errors
@@ -179,6 +188,6 @@ impl Fresh<'_> {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         let batch = std::mem::take(&mut self.batch);
-        self.db.write_opt(batch, &options).map_err(|error| Error::at(self.path, &error))
+        self.db.write_opt(batch, &options).map_err(|error| Error::from_rocksdb(self.path, &error))
     }
 }

@@ -8,15 +8,15 @@ use crate::Error;
 
 /// Buffers key-value pairs in memory and writes them as one SST file.
 ///
-/// RocksDB's writer borrows its options, so it is only created in [`SortedFile::finish`]. Callers must limit
+/// RocksDB's writer borrows its options, so it is only created in [`SstWriter::finish`]. Callers must limit
 /// how much data they add to one file.
-pub struct SortedFile {
+pub struct SstWriter {
     options: rocksdb::Options,
     path: PathBuf,
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl SortedFile {
+impl SstWriter {
     pub(crate) fn create(options: &rocksdb::Options, path: &Path) -> Result<Self, Error> {
         Ok(Self { options: options.clone(), path: path.to_owned(), pairs: Vec::new() })
     }
@@ -38,19 +38,19 @@ impl SortedFile {
     /// Returns an [`Error`] if the disk is full, I/O fails, a key was added twice, or no pairs were added.
     pub fn finish(mut self) -> Result<u64, Error> {
         self.pairs.sort_unstable();
-        let failed = |error: rocksdb::Error| Error::at(&self.path, &error);
+        let convert_error = |error: rocksdb::Error| Error::from_rocksdb(&self.path, &error);
         let mut writer = SstFileWriter::create(&self.options);
         // `SstFileWriter::open` borrows the writer for its entire lifetime. The helper keeps that borrow
         // separate from the writes.
-        open(&writer, &self.path)?;
+        open_writer(&writer, &self.path)?;
         for (key, value) in &self.pairs {
-            writer.put(key, value).map_err(failed)?;
+            writer.put(key, value).map_err(convert_error)?;
         }
-        writer.finish().map_err(failed)?;
+        writer.finish().map_err(convert_error)?;
         Ok(writer.file_size())
     }
 }
 
-fn open<'a>(writer: &'a SstFileWriter<'a>, path: &Path) -> Result<(), Error> {
-    writer.open(path).map_err(|error| Error::at(path, &error))
+fn open_writer<'a>(writer: &'a SstFileWriter<'a>, path: &Path) -> Result<(), Error> {
+    writer.open(path).map_err(|error| Error::from_rocksdb(path, &error))
 }

@@ -18,17 +18,17 @@ use xxhash_rust::xxh3::Xxh3;
 /// The version of the sharding rule that this release uses.
 pub const RULE_VERSION: u32 = 1;
 
-struct Hasher(Xxh3);
+struct ShardHasher(Xxh3);
 
-impl Hasher {
+impl ShardHasher {
     fn new(kind: u8, tenant: &Tenant) -> Self {
         let mut hasher = Self(Xxh3::new());
         hasher.0.update(&[kind]);
-        hasher.field(tenant.as_str().as_bytes());
+        hasher.write_field(tenant.as_str().as_bytes());
         hasher
     }
 
-    fn field(&mut self, bytes: &[u8]) {
+    fn write_field(&mut self, bytes: &[u8]) {
         self.0.update(&(bytes.len() as u32).to_le_bytes());
         self.0.update(bytes);
     }
@@ -42,20 +42,20 @@ impl Hasher {
 #[must_use]
 pub fn series_shard(tenant: &Tenant, labels: &Labels, shards: u32) -> ShardId {
     let pairs: Vec<_> = labels.iter().collect();
-    shard_of_pairs(tenant, &pairs, target(&pairs), shards)
+    shard_of_pairs(tenant, &pairs, find_target(&pairs), shards)
 }
 
 /// Returns the shard of all series of a target. `job` and `instance` must not be empty.
 #[must_use]
 pub fn target_shard(tenant: &Tenant, job: &str, instance: &str, shards: u32) -> ShardId {
-    let mut hasher = Hasher::new(1, tenant);
-    hasher.field(job.as_bytes());
-    hasher.field(instance.as_bytes());
+    let mut hasher = ShardHasher::new(1, tenant);
+    hasher.write_field(job.as_bytes());
+    hasher.write_field(instance.as_bytes());
     hasher.shard(shards)
 }
 
 /// Returns the `job` and `instance` values if both are non-empty.
-fn target<'a>(pairs: &[(&'a str, &'a str)]) -> Option<(&'a str, &'a str)> {
+fn find_target<'a>(pairs: &[(&'a str, &'a str)]) -> Option<(&'a str, &'a str)> {
     let (mut job, mut instance) = ("", "");
     for (name, value) in pairs {
         match *name {
@@ -76,10 +76,10 @@ fn shard_of_pairs(
     if let Some((job, instance)) = target {
         return target_shard(tenant, job, instance, shards);
     }
-    let mut hasher = Hasher::new(2, tenant);
+    let mut hasher = ShardHasher::new(2, tenant);
     for (name, value) in pairs.iter().filter(|(name, _)| *name != METRIC_NAME && *name != "le") {
-        hasher.field(name.as_bytes());
-        hasher.field(value.as_bytes());
+        hasher.write_field(name.as_bytes());
+        hasher.write_field(value.as_bytes());
     }
     hasher.shard(shards)
 }
@@ -87,7 +87,7 @@ fn shard_of_pairs(
 /// Computes shards for many series of one tenant. Caches the last target, because clients send a target's
 /// series consecutively.
 #[derive(Clone, Debug)]
-pub struct Sharder {
+pub struct ShardResolver {
     tenant: Tenant,
     shards: u32,
     job: String,
@@ -95,7 +95,7 @@ pub struct Sharder {
     shard: ShardId,
 }
 
-impl Sharder {
+impl ShardResolver {
     /// Creates a resolver for `tenant` in a cluster with `shards` shards.
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32) -> Self {
@@ -105,7 +105,7 @@ impl Sharder {
 
     /// Returns the same shard as [`series_shard`] for label pairs that are sorted by name.
     pub fn series(&mut self, pairs: &[(&str, &str)]) -> ShardId {
-        let target = target(pairs);
+        let target = find_target(pairs);
         let Some((job, instance)) = target else {
             return shard_of_pairs(&self.tenant, pairs, None, self.shards);
         };
@@ -127,8 +127,8 @@ impl Sharder {
 /// Returns the shard of a trace.
 #[must_use]
 pub fn trace_shard(tenant: &Tenant, trace: &TraceId, shards: u32) -> ShardId {
-    let mut hasher = Hasher::new(3, tenant);
-    hasher.field(&trace.0);
+    let mut hasher = ShardHasher::new(3, tenant);
+    hasher.write_field(&trace.0);
     hasher.shard(shards)
 }
 
@@ -145,7 +145,7 @@ mod tests {
     /// The test vectors come from an independent xxh3 implementation. If a result changes, existing data can
     /// no longer be found.
     #[test]
-    fn the_rule_does_not_drift() {
+    fn matches_test_vectors() {
         check(&[("__name__", "up"), ("job", "node"), ("instance", "host-1:9100")], 11);
         check(&[("__name__", "up"), ("job", "node")], 14);
         check(&[("__name__", "up")], 46);
@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn the_remembered_target_changes_nothing() {
-        let mut sharder = Sharder::new(Tenant::default(), 64);
+    fn cached_target_gives_same_shard() {
+        let mut resolver = ShardResolver::new(Tenant::default(), 64);
         let sets: [&[(&str, &str)]; 7] = [
             &[],
             &[("instance", "a"), ("job", "j")],
@@ -166,31 +166,34 @@ mod tests {
         ];
         for pairs in sets {
             let labels = Labels::from_pairs(pairs.iter().copied());
-            assert_eq!(sharder.series(pairs), series_shard(&Tenant::default(), &labels, 64), "{labels}");
+            assert_eq!(resolver.series(pairs), series_shard(&Tenant::default(), &labels, 64), "{labels}");
         }
     }
 
     #[test]
-    fn name_and_le_never_move_a_series() {
-        let of = |pairs: &[(&str, &str)]| {
+    fn name_and_le_do_not_affect_shard() {
+        let shard_for = |pairs: &[(&str, &str)]| {
             series_shard(&Tenant::default(), &Labels::from_pairs(pairs.iter().copied()), 64)
         };
         assert_eq!(
-            of(&[("__name__", "a_bucket"), ("le", "1"), ("x", "y")]),
-            of(&[("__name__", "a_sum"), ("x", "y")])
+            shard_for(&[("__name__", "a_bucket"), ("le", "1"), ("x", "y")]),
+            shard_for(&[("__name__", "a_sum"), ("x", "y")])
         );
         let target = [("job", "j"), ("instance", "i")];
         assert_eq!(
-            of(&[("__name__", "up"), target[0], target[1]]),
-            of(&[("cpu", "7"), target[0], target[1]])
+            shard_for(&[("__name__", "up"), target[0], target[1]]),
+            shard_for(&[("cpu", "7"), target[0], target[1]])
         );
     }
 
     #[test]
-    fn fields_do_not_run_into_each_other() {
-        let of = |pairs: &[(&str, &str)]| {
+    fn field_boundaries_affect_hash() {
+        let shard_for = |pairs: &[(&str, &str)]| {
             series_shard(&Tenant::default(), &Labels::from_pairs(pairs.iter().copied()), 1 << 31)
         };
-        assert_ne!(of(&[("job", "ab"), ("instance", "c")]), of(&[("job", "a"), ("instance", "bc")]));
+        assert_ne!(
+            shard_for(&[("job", "ab"), ("instance", "c")]),
+            shard_for(&[("job", "a"), ("instance", "bc")])
+        );
     }
 }

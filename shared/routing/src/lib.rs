@@ -6,8 +6,8 @@
 mod hash;
 mod map;
 
-pub use hash::{RULE_VERSION, Sharder, series_shard, target_shard, trace_shard};
+pub use hash::{RULE_VERSION, ShardResolver, series_shard, target_shard, trace_shard};
 pub use map::{
-    EPOCHS_EACH, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, VERSIONS_EACH,
-    generation,
+    EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap,
+    VERSIONS_PER_GROUP, group_generation,
 };

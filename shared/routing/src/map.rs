@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Credentials, Epoch, NodeId, ShardId, TenantOverrides};
+use tricord_model::{Epoch, NodeId, ShardId, TenantOverrides, TokenCredentials};
 
 /// Size of the range of map versions that one metadata group may use. A group that is created to replace a
 /// lost group starts at the next range. Every version from the old group is therefore lower, including
 /// versions that no surviving node has seen and any that the old group publishes if it returns.
-pub const VERSIONS_EACH: u64 = 1_000_000_000;
+pub const VERSIONS_PER_GROUP: u64 = 1_000_000_000;
 /// Size of the range of epochs that one metadata group may use for each shard. See [`VERSIONS_PER_GROUP`].
-pub const EPOCHS_EACH: u64 = 1_000_000;
+pub const EPOCHS_PER_GROUP: u64 = 1_000_000;
 
 /// Returns how many times the metadata group had been recreated when it published the map `version`.
 #[must_use]
-pub fn generation(version: u64) -> u64 {
-    version / VERSIONS_EACH
+pub fn group_generation(version: u64) -> u64 {
+    version / VERSIONS_PER_GROUP
 }
 
 /// The role of a process.
@@ -52,7 +52,7 @@ impl NodeRole {
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Metadata, Self::Querier, Self::Ingester, Self::Proxy, Self::All]
             .into_iter()
-            .find(|r| r.as_str() == name)
+            .find(|role| role.as_str() == name)
     }
 }
 
@@ -121,7 +121,7 @@ pub struct ShardConfig {
 impl ShardConfig {
     /// Returns whether `node` has an in-sync or joining replica.
     #[must_use]
-    pub fn holds(&self, node: NodeId) -> bool {
+    pub fn has_replica(&self, node: NodeId) -> bool {
         self.in_sync.contains(&node) || self.joining.contains(&node)
     }
 }
@@ -148,7 +148,7 @@ pub struct ShardMap {
     pub format_level: u32,
     /// Authentication tokens that all processes accept.
     #[serde(default)]
-    pub credentials: Credentials,
+    pub credentials: TokenCredentials,
     /// The current or last restore.
     #[serde(default)]
     pub restore: RestoreState,

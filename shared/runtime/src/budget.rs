@@ -14,19 +14,19 @@ use prometheus_client::metrics::gauge::Gauge;
 use crate::metrics::Metrics;
 
 #[derive(Debug)]
-struct Inner {
+struct BudgetState {
     /// The enclosing budget, to which every reservation is also charged.
-    whole: Option<MemoryBudget>,
+    parent: Option<MemoryBudget>,
     limit_bytes: u64,
     reserved: AtomicU64,
     held: AtomicU64,
-    refused: Counter,
+    rejections: Counter,
     gauge: Gauge,
 }
 
 /// A limit on memory use, in bytes. Clones share their state.
 #[derive(Clone, Debug)]
-pub struct MemoryBudget(Arc<Inner>);
+pub struct MemoryBudget(Arc<BudgetState>);
 
 impl MemoryBudget {
     /// Creates a budget of `limit_bytes` that exports no metrics.
@@ -38,80 +38,80 @@ impl MemoryBudget {
     /// Creates a child budget. Its reservations also count against this budget, and fail if they would exceed
     /// either limit. `name` is the prefix of its metrics, such as `tricord_proxy`.
     #[must_use]
-    pub fn part(&self, limit_bytes: u64, name: &str, metrics: &Metrics) -> Self {
-        let refused = metrics.counter(
+    pub fn child_budget(&self, limit_bytes: u64, name: &str, metrics: &Metrics) -> Self {
+        let rejections = metrics.counter(
             &format!("{name}_memory_refused_total"),
-            "Requests refused because the memory that their kind may take is in use",
+            "Requests rejected because the memory limit for their request type was reached",
         );
-        let gauge =
-            metrics.gauge(&format!("{name}_memory_bytes"), "Bytes that requests of this kind hold now");
-        Self::build(Some(self.clone()), limit_bytes, refused, gauge)
+        let gauge = metrics
+            .gauge(&format!("{name}_memory_bytes"), "Bytes currently reserved by requests of this type");
+        Self::build(Some(self.clone()), limit_bytes, rejections, gauge)
     }
 
     /// Creates a budget that exports its limit, usage and rejections as metrics.
     #[must_use]
-    pub fn observed(limit_bytes: u64, metrics: &Metrics) -> Self {
-        let limit =
-            metrics.gauge("tricord_memory_limit_bytes", "Bytes that requests and stores may hold together");
+    pub fn with_metrics(limit_bytes: u64, metrics: &Metrics) -> Self {
+        let limit = metrics
+            .gauge("tricord_memory_limit_bytes", "Combined memory limit for requests and stores, in bytes");
         limit.set(i64::try_from(limit_bytes).unwrap_or(i64::MAX));
         Self::build(
             None,
             limit_bytes,
             metrics.counter(
                 "tricord_memory_refused_total",
-                "Reservations refused because the memory bound is reached",
+                "Memory reservations rejected because the memory limit was reached",
             ),
             metrics.gauge("tricord_memory_reserved_bytes", "Bytes reserved by requests in flight"),
         )
     }
 
-    fn build(whole: Option<Self>, limit_bytes: u64, refused: Counter, gauge: Gauge) -> Self {
+    fn build(parent: Option<Self>, limit_bytes: u64, rejections: Counter, gauge: Gauge) -> Self {
         let (reserved, held) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self(Arc::new(Inner { whole, limit_bytes, reserved, held, refused, gauge }))
+        Self(Arc::new(BudgetState { parent, limit_bytes, reserved, held, rejections, gauge }))
     }
 
     /// Reserves `bytes` until the returned guard is dropped. Returns `None` if that would exceed the limit.
     #[must_use]
-    pub fn try_reserve(&self, bytes: u64) -> Option<Reservation> {
-        let mut reservation = self.empty();
+    pub fn try_reserve(&self, bytes: u64) -> Option<MemoryReservation> {
+        let mut reservation = self.empty_reservation();
         reservation.try_grow(bytes).then_some(reservation)
     }
 
     /// Returns a reservation of zero bytes, for callers that grow it incrementally.
     #[must_use]
-    pub fn empty(&self) -> Reservation {
-        Reservation { budget: self.clone(), bytes: 0 }
+    pub fn empty_reservation(&self) -> MemoryReservation {
+        MemoryReservation { budget: self.clone(), bytes: 0 }
     }
 
     /// Counts a request that the caller rejects after [`MemoryReservation::try_resize`] failed.
-    pub fn count_refusal(&self) {
-        self.0.refused.inc();
+    pub fn record_rejection(&self) {
+        self.0.rejections.inc();
     }
 
-    fn take(&self, bytes: u64) -> bool {
-        let room = self.0.limit_bytes.saturating_sub(self.0.held.load(Ordering::Relaxed));
-        let taken = self.0.reserved.fetch_update(Ordering::AcqRel, Ordering::Acquire, |reserved| {
-            reserved.checked_add(bytes).filter(|sum| *sum <= room)
+    fn try_acquire(&self, bytes: u64) -> bool {
+        let capacity = self.0.limit_bytes.saturating_sub(self.0.held.load(Ordering::Relaxed));
+        let result = self.0.reserved.fetch_update(Ordering::AcqRel, Ordering::Acquire, |reserved| {
+            reserved.checked_add(bytes).filter(|sum| *sum <= capacity)
         });
-        if taken.is_err() {
+        if result.is_err() {
             return false;
         }
         self.0.gauge.inc_by(bytes as i64);
-        if self.0.whole.as_ref().is_some_and(|whole| !whole.take(bytes)) {
-            self.give_back_here(bytes);
+        if self.0.parent.as_ref().is_some_and(|parent| !parent.try_acquire(bytes)) {
+            self.release_local(bytes);
             return false;
         }
         true
     }
 
-    fn give_back(&self, bytes: u64) {
-        self.give_back_here(bytes);
-        if let Some(whole) = &self.0.whole {
-            whole.give_back(bytes);
+    fn release(&self, bytes: u64) {
+        self.release_local(bytes);
+        if let Some(parent) = &self.0.parent {
+            parent.release(bytes);
         }
     }
 
-    fn give_back_here(&self, bytes: u64) {
+    fn release_local(&self, bytes: u64) {
         self.0.reserved.fetch_sub(bytes, Ordering::AcqRel);
         self.0.gauge.dec_by(bytes as i64);
     }
@@ -136,21 +136,21 @@ impl MemoryBudget {
 
 /// Bytes reserved from a [`MemoryBudget`], released on drop.
 #[derive(Debug)]
-pub struct Reservation {
+pub struct MemoryReservation {
     budget: MemoryBudget,
     bytes: u64,
 }
 
-impl Reservation {
+impl MemoryReservation {
     /// Grows the reservation by `more_bytes`. If that would exceed the limit, leaves it unchanged, counts a
     /// rejection and returns `false`.
     #[must_use]
     pub fn try_grow(&mut self, more_bytes: u64) -> bool {
-        let taken = self.try_resize(self.bytes.saturating_add(more_bytes));
-        if !taken {
-            self.budget.count_refusal();
+        let succeeded = self.try_resize(self.bytes.saturating_add(more_bytes));
+        if !succeeded {
+            self.budget.record_rejection();
         }
-        taken
+        succeeded
     }
 
     /// Sets the reservation to `bytes`. If that would exceed the limit, leaves it unchanged and returns
@@ -161,21 +161,24 @@ impl Reservation {
             self.shrink(self.bytes - bytes);
             return true;
         }
-        let taken = self.budget.take(bytes - self.bytes);
-        self.bytes = if taken { bytes } else { self.bytes };
-        taken
+        let succeeded = self.budget.try_acquire(bytes - self.bytes);
+        self.bytes = if succeeded { bytes } else { self.bytes };
+        succeeded
     }
 
     /// Releases `bytes`, or the entire reservation if it is smaller.
     pub fn shrink(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        self.budget.give_back(bytes);
+        self.budget.release(bytes);
     }
 
     /// Absorbs another reservation from the same budget.
-    pub fn join(&mut self, mut other: Self) {
-        debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0), "reservations of two budgets are joined");
+    pub fn merge(&mut self, mut other: Self) {
+        debug_assert!(
+            Arc::ptr_eq(&self.budget.0, &other.budget.0),
+            "cannot merge reservations of different budgets"
+        );
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
@@ -186,20 +189,20 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes);
+        self.budget.release(self.bytes);
     }
 }
 
 /// Returns the lowest memory limit of the process's cgroup (for example, that of a systemd service) and its
 /// ancestors.
-fn group_memory_bytes() -> Option<u64> {
+fn cgroup_memory_limit() -> Option<u64> {
     let root = Path::new("/sys/fs/cgroup");
-    let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    let memberships = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroup_path = memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     // In a container, the process's cgroup is the root.
-    let groups = root.join(own);
+    let groups = root.join(cgroup_path);
     let groups = groups.ancestors().take_while(|group| group.starts_with(root));
     let limit =
         |group: &Path| std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse::<u64>().ok();
@@ -214,7 +217,7 @@ pub fn machine_memory_bytes() -> u64 {
         let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
         Some(line.split_whitespace().nth(1)?.parse::<u64>().ok()? * 1024)
     });
-    match (machine, group_memory_bytes()) {
+    match (machine, cgroup_memory_limit()) {
         (Some(machine), Some(group)) => machine.min(group),
         (Some(bytes), None) | (None, Some(bytes)) => bytes,
         (None, None) => 1 << 30,
@@ -226,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refuses_past_the_bound_and_gives_back() {
+    fn rejects_over_limit_and_releases_on_drop() {
         let budget = MemoryBudget::new(100);
         let mut first = budget.try_reserve(60).unwrap();
         assert!(budget.try_reserve(41).is_none());
@@ -241,21 +244,25 @@ mod tests {
     }
 
     #[test]
-    fn a_part_counts_in_the_whole_and_keeps_its_own_bound() {
-        let whole = MemoryBudget::new(100);
-        let part = whole.part(60, "tricord_test", &Metrics::new());
-        let mut held = part.try_reserve(50).unwrap();
-        assert!(part.try_reserve(11).is_none(), "the part is full, the whole is not");
-        assert_eq!((part.usage(), whole.usage()), (50, 50));
-        let others = whole.try_reserve(45).unwrap();
-        assert!(!held.try_grow(6), "the whole is full, the part is not");
-        assert!(!held.try_resize(56) && !held.try_resize(61));
-        assert_eq!((part.0.refused.get(), whole.0.refused.get()), (2, 0), "who tries again is not refused");
-        assert_eq!((part.usage(), whole.usage()), (50, 95));
-        assert!(held.try_resize(20) && held.try_resize(25));
-        held.join(part.try_reserve(5).unwrap());
-        assert_eq!((held.bytes(), part.usage(), whole.usage()), (30, 30, 75));
-        drop((held, others));
-        assert_eq!((part.usage(), whole.usage()), (0, 0));
+    fn child_budget_enforces_own_and_parent_limits() {
+        let parent = MemoryBudget::new(100);
+        let child = parent.child_budget(60, "tricord_test", &Metrics::new());
+        let mut reservation = child.try_reserve(50).unwrap();
+        assert!(child.try_reserve(11).is_none(), "the child budget is full, the parent is not");
+        assert_eq!((child.usage(), parent.usage()), (50, 50));
+        let unrelated = parent.try_reserve(45).unwrap();
+        assert!(!reservation.try_grow(6), "the parent budget is full, the child is not");
+        assert!(!reservation.try_resize(56) && !reservation.try_resize(61));
+        assert_eq!(
+            (child.0.rejections.get(), parent.0.rejections.get()),
+            (2, 0),
+            "a failed resize is not counted as a rejection"
+        );
+        assert_eq!((child.usage(), parent.usage()), (50, 95));
+        assert!(reservation.try_resize(20) && reservation.try_resize(25));
+        reservation.merge(child.try_reserve(5).unwrap());
+        assert_eq!((reservation.bytes(), child.usage(), parent.usage()), (30, 30, 75));
+        drop((reservation, unrelated));
+        assert_eq!((child.usage(), parent.usage()), (0, 0));
     }
 }

@@ -8,7 +8,7 @@ pub struct GaugeGuard(Gauge);
 
 impl GaugeGuard {
     /// Increments `gauge` until the guard is dropped.
-    #[must_use = "dropping it at once takes the count back"]
+    #[must_use = "dropping the guard immediately decrements the gauge again"]
     pub fn new(gauge: &Gauge) -> Self {
         gauge.inc();
         Self(gauge.clone())
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gauge_follows_what_is_there() {
+    fn gauge_counts_live_guards() {
         let gauge = Gauge::default();
         let (first, second) = (GaugeGuard::new(&gauge), GaugeGuard::new(&gauge));
         assert_eq!(gauge.get(), 2);

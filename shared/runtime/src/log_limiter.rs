@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 #[derive(Debug)]
 pub struct LogLimiter {
     interval: Duration,
-    state: Mutex<State>,
+    state: Mutex<LimiterState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LimiterState {
     last: Option<Instant>,
     suppressed: u64,
 }
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_and_the_next_are_counted() {
+    fn allows_one_message_per_interval() {
         let limiter = LogLimiter::new(Duration::from_secs(3600));
         assert_eq!(limiter.should_log(), Some(0));
         assert_eq!((limiter.should_log(), limiter.should_log()), (None, None));

@@ -49,14 +49,14 @@ pub fn size_histogram() -> Histogram {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct RegistryState {
     registry: Mutex<Registry>,
-    known: Mutex<HashMap<String, Box<dyn Any + Send>>>,
+    by_name: Mutex<HashMap<String, Box<dyn Any + Send>>>,
 }
 
 /// A handle to the metrics registry. Clones share the same registry.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics(Arc<Inner>);
+pub struct Metrics(Arc<RegistryState>);
 
 impl Metrics {
     /// Creates an empty registry.
@@ -73,16 +73,16 @@ impl Metrics {
 
     /// Returns the metric called `name`, creating and registering it on the first call. Use the name from the
     /// exposition format; a counter's `_total` suffix is optional.
-    pub fn register<M: Metric + Clone>(&self, name: &str, help: &str, make: impl FnOnce() -> M) -> M {
+    pub fn register<M: Metric + Clone>(&self, name: &str, help: &str, create: impl FnOnce() -> M) -> M {
         let name = name.strip_suffix("_total").unwrap_or(name);
-        let mut known = self.0.known.lock();
-        if let Some(metric) = known.get(name).and_then(|metric| metric.downcast_ref::<M>()) {
+        let mut by_name = self.0.by_name.lock();
+        if let Some(metric) = by_name.get(name).and_then(|metric| metric.downcast_ref::<M>()) {
             return metric.clone();
         }
-        let metric = make();
+        let metric = create();
         // The encoder appends its own period to the help string.
         self.registry().register(name, help.trim_end_matches('.'), metric.clone());
-        known.insert(name.to_owned(), Box::new(metric.clone()));
+        by_name.insert(name.to_owned(), Box::new(metric.clone()));
         metric
     }
 
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_name_is_one_metric() {
+    fn same_name_returns_same_metric() {
         let metrics = Metrics::new();
         metrics.counter("tricord_things_total", "Things").inc();
         metrics.counter("tricord_things", "Things").inc();

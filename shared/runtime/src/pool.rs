@@ -16,14 +16,14 @@ use crate::metrics::Metrics;
 /// A concurrency-limited pool on top of Tokio's blocking threads. Each kind of work has its own pool, so that
 /// queries cannot starve writes.
 #[derive(Clone, Debug)]
-pub struct Pool {
+pub struct BlockingPool {
     permits: Arc<Semaphore>,
     waiting: Arc<AtomicI64>,
     waiting_gauge: Gauge,
     running_gauge: Gauge,
 }
 
-impl Pool {
+impl BlockingPool {
     /// Creates a pool that runs at most `threads` tasks concurrently.
     #[must_use]
     pub fn new(threads: usize) -> Self {
@@ -38,19 +38,17 @@ impl Pool {
     /// Creates a pool that exports the gauges `tricord_pool_<name>_waiting` and
     /// `tricord_pool_<name>_running`.
     #[must_use]
-    pub fn observed(name: &str, threads: usize, metrics: &Metrics) -> Self {
+    pub fn with_metrics(name: &str, threads: usize, metrics: &Metrics) -> Self {
         let pool = Self::new(threads);
-        pool.observe(name, metrics);
+        pool.register_metrics(name, metrics);
         pool
     }
 
-    fn observe(&self, name: &str, metrics: &Metrics) {
+    fn register_metrics(&self, name: &str, metrics: &Metrics) {
         let waiting = format!("tricord_pool_{name}_waiting");
-        metrics.register(&waiting, "Pieces of blocking work that wait for a thread", || {
-            self.waiting_gauge.clone()
-        });
+        metrics.register(&waiting, "Blocking tasks waiting for a thread", || self.waiting_gauge.clone());
         let running = format!("tricord_pool_{name}_running");
-        metrics.register(&running, "Pieces of blocking work that run", || self.running_gauge.clone());
+        metrics.register(&running, "Blocking tasks currently running", || self.running_gauge.clone());
     }
 
     /// Returns the number of tasks that are waiting for a thread.
@@ -62,12 +60,12 @@ impl Pool {
     /// Runs `work` on a blocking thread and waits for its result. Dropping the future does not stop work that
     /// has started. A panic in `work` propagates to the caller.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
-        self.run_for(Submitter::current(), work).await
+        self.run_for(TaskSubmitter::current(), work).await
     }
 
     async fn run_for<R: Send + 'static>(
         &self,
-        submitter: Submitter,
+        submitter: TaskSubmitter,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
         let permit = {
@@ -75,7 +73,7 @@ impl Pool {
             let _count = QueuedGuard::new(&self.waiting);
             Arc::clone(submitter.throttled.as_ref().unwrap_or(&self.permits)).acquire_owned().await
         };
-        match tokio::task::spawn_blocking(self.counted(permit.ok(), submitter, work)).await {
+        match tokio::task::spawn_blocking(self.instrument_work(permit.ok(), submitter, work)).await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -89,10 +87,10 @@ impl Pool {
     /// saves two thread wakeups. Other Tokio tasks move to another thread in the meantime, but other futures
     /// of the calling task are blocked.
     pub async fn run_in_place<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
-        let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        let submitter = Submitter::current();
-        match has_threads.then(|| self.permit_at_once(&submitter)).flatten() {
-            Some(permit) => tokio::task::block_in_place(self.counted(Some(permit), submitter, work)),
+        let is_multi_threaded = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let submitter = TaskSubmitter::current();
+        match is_multi_threaded.then(|| self.try_acquire_permit(&submitter)).flatten() {
+            Some(permit) => tokio::task::block_in_place(self.instrument_work(Some(permit), submitter, work)),
             None => self.run_for(submitter, work).await,
         }
     }
@@ -100,7 +98,7 @@ impl Pool {
     /// Runs `work` directly on the current thread, which may be an async thread. The work must not block and
     /// must finish within a few milliseconds. Returns `None` without running it if the tenant is throttled or
     /// no permit is free.
-    pub fn run_at_once<R>(&self, tenant: Option<&TenantContext>, work: impl FnOnce() -> R) -> Option<R> {
+    pub fn try_run_inline<R>(&self, tenant: Option<&TenantContext>, work: impl FnOnce() -> R) -> Option<R> {
         if tenant.and_then(TenantContext::throttled_permits).is_some() {
             return None;
         }
@@ -111,9 +109,9 @@ impl Pool {
 
     /// Starts `work` in the background without waiting for it. Must be called within a Tokio runtime.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
-        let submitter = Submitter::current();
-        if let Some(permit) = self.permit_at_once(&submitter) {
-            tokio::task::spawn_blocking(self.counted(Some(permit), submitter, work));
+        let submitter = TaskSubmitter::current();
+        if let Some(permit) = self.try_acquire_permit(&submitter) {
+            tokio::task::spawn_blocking(self.instrument_work(Some(permit), submitter, work));
         } else {
             let pool = self.clone();
             tokio::spawn(async move { pool.run_for(submitter, work).await });
@@ -121,15 +119,15 @@ impl Pool {
     }
 
     /// Returns a permit if one is free and the submitter is not throttled.
-    fn permit_at_once(&self, submitter: &Submitter) -> Option<OwnedSemaphorePermit> {
+    fn try_acquire_permit(&self, submitter: &TaskSubmitter) -> Option<OwnedSemaphorePermit> {
         submitter.throttled.is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
     }
 
     /// Wraps work so that it holds its permit, counts as running and is charged to the submitter's tenant.
-    fn counted<R, W: FnOnce() -> R>(
+    fn instrument_work<R, W: FnOnce() -> R>(
         &self,
         permit: Option<OwnedSemaphorePermit>,
-        submitter: Submitter,
+        submitter: TaskSubmitter,
         work: W,
     ) -> impl FnOnce() -> R + use<R, W> {
         let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
@@ -143,13 +141,13 @@ impl Pool {
 }
 
 /// The tenant that submits work, and its throttling state at submission.
-struct Submitter {
+struct TaskSubmitter {
     tenant: Option<TenantContext>,
     /// The permits that replace the pool's own while the tenant is throttled.
     throttled: Option<Arc<Semaphore>>,
 }
 
-impl Submitter {
+impl TaskSubmitter {
     fn current() -> Self {
         let tenant = fair_scheduler::current_tenant();
         let throttled = tenant.as_ref().and_then(TenantContext::throttled_permits);
@@ -173,30 +171,34 @@ impl Drop for QueuedGuard<'_> {
 }
 
 /// Returns the process-wide pool for short tasks.
-fn common() -> &'static Pool {
-    static COMMON: OnceLock<Pool> = OnceLock::new();
-    COMMON.get_or_init(|| Pool::new(available_parallelism().map_or(4, |n| n.get() * 4).max(8)))
+fn shared_pool() -> &'static BlockingPool {
+    static SHARED_POOL: OnceLock<BlockingPool> = OnceLock::new();
+    SHARED_POOL.get_or_init(|| BlockingPool::new(available_parallelism().map_or(4, |n| n.get() * 4).max(8)))
 }
 
 /// Runs short blocking work on the process-wide pool and waits for its result. See [`BlockingPool::run`].
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
-    common().run(work).await
+    shared_pool().run(work).await
 }
 
 /// Runs `work` on the process-wide pool if `is_expensive` is set, and otherwise inline, because the handoff
 /// would cost more than the work. A throttled tenant's work always goes to the pool, because other tenants
 /// need the async thread.
 pub async fn blocking_when<R: Send + 'static>(
-    is_heavy: bool,
+    is_expensive: bool,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> R {
-    let submitter = Submitter::current();
-    if is_heavy || submitter.throttled.is_some() { common().run_for(submitter, work).await } else { work() }
+    let submitter = TaskSubmitter::current();
+    if is_expensive || submitter.throttled.is_some() {
+        shared_pool().run_for(submitter, work).await
+    } else {
+        work()
+    }
 }
 
 /// Registers the metrics of the process-wide pool.
 pub(crate) fn observe_blocking_pool(metrics: &Metrics) {
-    common().observe("blocking", metrics);
+    shared_pool().register_metrics("blocking", metrics);
 }
 
 #[cfg(test)]
@@ -207,16 +209,16 @@ mod tests {
     use crate::fair_scheduler::FairScheduler;
 
     #[tokio::test]
-    async fn runs_no_more_than_its_bound_at_once() {
-        let pool = Pool::new(2);
-        let (now, most) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicI64::new(0)));
+    async fn limits_concurrency() {
+        let pool = BlockingPool::new(2);
+        let (running, max_running) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicI64::new(0)));
         let tasks = (0..16).map(|i| {
-            let (pool, now, most) = (pool.clone(), now.clone(), most.clone());
+            let (pool, running, max_running) = (pool.clone(), running.clone(), max_running.clone());
             tokio::spawn(async move {
                 pool.run(move || {
-                    most.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                    max_running.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                     std::thread::yield_now();
-                    now.fetch_sub(1, Ordering::SeqCst);
+                    running.fetch_sub(1, Ordering::SeqCst);
                     i
                 })
                 .await
@@ -224,32 +226,32 @@ mod tests {
         });
         let results = futures::future::join_all(tasks.collect::<Vec<_>>()).await;
         assert_eq!(results.into_iter().map(Result::unwrap).sum::<i32>(), 120);
-        assert!(most.load(Ordering::SeqCst) <= 2);
+        assert!(max_running.load(Ordering::SeqCst) <= 2);
         assert_eq!(pool.waiting(), 0);
     }
 
     #[test]
-    fn work_at_once_does_not_pass_the_bound() {
-        let context = FairScheduler::new().context(Tenant::OWN);
-        let (pool, own) = (Pool::new(1), context.as_ref());
-        assert_eq!(pool.run_at_once(own, || pool.run_at_once(own, || ())), Some(None));
-        assert_eq!(pool.run_at_once(own, || 7), Some(7));
+    fn inline_work_respects_concurrency_limit() {
+        let context = FairScheduler::new().context(Tenant::SELF_MONITORING);
+        let (pool, tenant) = (BlockingPool::new(1), context.as_ref());
+        assert_eq!(pool.try_run_inline(tenant, || pool.try_run_inline(tenant, || ())), Some(None));
+        assert_eq!(pool.try_run_inline(tenant, || 7), Some(7));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn work_in_place_keeps_neither_other_tasks_waiting_nor_passes_the_bound() {
-        let pool = Pool::new(1);
-        let asking = tokio::spawn(async move {
+    async fn in_place_work_holds_a_permit_without_blocking_other_tasks() {
+        let pool = BlockingPool::new(1);
+        let task = tokio::spawn(async move {
             let (caller, second) = (std::thread::current().id(), pool.clone());
             pool.run_in_place(move || {
-                let (tell, told) = std::sync::mpsc::channel();
-                tokio::spawn(
-                    async move { tell.send(second.permit_at_once(&Submitter::current()).is_some()) },
-                );
-                (std::thread::current().id() == caller, told.recv().unwrap())
+                let (sender, receiver) = std::sync::mpsc::channel();
+                tokio::spawn(async move {
+                    sender.send(second.try_acquire_permit(&TaskSubmitter::current()).is_some())
+                });
+                (std::thread::current().id() == caller, receiver.recv().unwrap())
             })
             .await
         });
-        assert_eq!(asking.await.unwrap(), (true, false));
+        assert_eq!(task.await.unwrap(), (true, false));
     }
 }

@@ -16,20 +16,20 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_BYTES: u64 = 4096;
 
 #[derive(Debug)]
-struct Process {
+struct ProcessCollector {
     start_seconds: f64,
 }
 
 /// Registers the `process_*` metrics, the metrics of the process-wide blocking pool and the build info. Call
 /// it once per registry.
-pub fn observe_process(metrics: &Metrics) {
+pub fn register_process_metrics(metrics: &Metrics) {
     let start_seconds = since_epoch().as_secs_f64();
     let version = vec![("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned())];
     let info = prometheus_client::metrics::info::Info::new(version);
     crate::pool::observe_blocking_pool(metrics);
     let mut registry = metrics.registry();
-    registry.register("tricord_build", "The build that runs", info);
-    registry.register_collector(Box::new(Process { start_seconds }));
+    registry.register("tricord_build", "Version of the running Tricord binary", info);
+    registry.register_collector(Box::new(ProcessCollector { start_seconds }));
 }
 
 /// Returns the resident memory of this process in bytes, or 0 if it is unavailable.
@@ -48,7 +48,7 @@ fn cpu_seconds() -> f64 {
     ticks.sum::<f64>() / TICKS_PER_SECOND
 }
 
-fn threads() -> u64 {
+fn thread_count() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("Threads:"));
     line.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
@@ -60,15 +60,19 @@ fn open_files_limit() -> u64 {
     line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
-impl Collector for Process {
+impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         let open_files = std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64);
         let gauges = [
-            ("process_resident_memory_bytes", "Resident memory", resident_bytes() as f64),
+            ("process_resident_memory_bytes", "Resident memory size in bytes", resident_bytes() as f64),
             ("process_open_fds", "Open file descriptors", open_files as f64),
             ("process_max_fds", "Limit on open file descriptors", open_files_limit() as f64),
-            ("process_threads", "Threads", threads() as f64),
-            ("process_start_time_seconds", "Start of the process since the epoch", self.start_seconds),
+            ("process_threads", "Number of OS threads", thread_count() as f64),
+            (
+                "process_start_time_seconds",
+                "Start time of the process in seconds since the Unix epoch",
+                self.start_seconds,
+            ),
         ];
         for (name, help, value) in gauges {
             let gauge = ConstGauge::new(value);
@@ -77,7 +81,7 @@ impl Collector for Process {
         let cpu = ConstCounter::new(cpu_seconds());
         cpu.encode(encoder.encode_descriptor(
             "process_cpu_seconds",
-            "Processor time used",
+            "Total user and system CPU time in seconds",
             None,
             cpu.metric_type(),
         )?)
@@ -89,9 +93,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_this_process() {
+    fn exports_process_metrics() {
         let metrics = Metrics::new();
-        observe_process(&metrics);
+        register_process_metrics(&metrics);
         let text = metrics.encode();
         let value = |name: &str| -> f64 {
             let line = text.lines().find(|line| line.starts_with(name)).unwrap();

@@ -11,10 +11,11 @@ const PLACEHOLDER: &str = "xxxxx";
 /// to the last `@`.
 #[must_use]
 pub fn redact_url(url: &str) -> String {
-    let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
-    let user_start = before.find(':').filter(|&at| before[at..].starts_with("://")).map_or(0, |at| at + 3);
-    let kept = before[user_start..].find(':').map_or(user_start, |at| user_start + at + 1);
-    format!("{}{PLACEHOLDER}@{host}", &before[..kept])
+    let Some((prefix, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    let user_start =
+        prefix.find(':').filter(|&offset| prefix[offset..].starts_with("://")).map_or(0, |offset| offset + 3);
+    let secret_start = prefix[user_start..].find(':').map_or(user_start, |offset| user_start + offset + 1);
+    format!("{}{PLACEHOLDER}@{host}", &prefix[..secret_start])
 }
 
 #[cfg(test)]

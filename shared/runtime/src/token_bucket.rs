@@ -10,14 +10,14 @@ const MAX_BUCKETS: usize = 10_000;
 
 /// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Rate {
+pub struct TokenRate {
     /// The sustained rate per second. Must be positive.
     pub rate: f64,
     /// The capacity of the bucket.
     pub burst: f64,
 }
 
-impl Rate {
+impl TokenRate {
     /// Creates a rate whose burst equals `seconds` at that rate.
     #[must_use]
     pub fn with_seconds(rate: f64, seconds: f64) -> Self {
@@ -27,23 +27,23 @@ impl Rate {
 
 /// The available tokens as of `refilled_at`.
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct TokenBucket {
     tokens: f64,
-    at: Duration,
-    allowed: Rate,
+    refilled_at: Duration,
+    limit: TokenRate,
 }
 
-impl Bucket {
-    fn refilled(self, allowed: Rate, now: Duration) -> Self {
-        let passed = now.saturating_sub(self.at).as_secs_f64();
-        let tokens = (self.tokens + passed * allowed.rate).min(allowed.burst);
-        Self { tokens, at: now.max(self.at), allowed }
+impl TokenBucket {
+    fn refilled(self, limit: TokenRate, now: Duration) -> Self {
+        let elapsed_s = now.saturating_sub(self.refilled_at).as_secs_f64();
+        let tokens = (self.tokens + elapsed_s * limit.rate).min(limit.burst);
+        Self { tokens, refilled_at: now.max(self.refilled_at), limit }
     }
 }
 
 /// Token buckets by name. A new bucket starts full.
 #[derive(Debug, Default)]
-pub struct TokenBuckets(Mutex<HashMap<String, Bucket>>);
+pub struct TokenBuckets(Mutex<HashMap<String, TokenBucket>>);
 
 impl TokenBuckets {
     /// Takes `items` tokens from the bucket `name`. `now` is any monotonic time. A full bucket admits more
@@ -51,23 +51,23 @@ impl TokenBuckets {
     ///
     /// # Errors
     /// The time until enough tokens are available.
-    pub fn take(&self, name: &str, items: u64, allowed: Rate, now: Duration) -> Result<(), Duration> {
+    pub fn take(&self, name: &str, items: u64, limit: TokenRate, now: Duration) -> Result<(), Duration> {
         let mut buckets = self.0.lock();
         if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(name) {
-            buckets.retain(|_, bucket| bucket.refilled(bucket.allowed, now).tokens < bucket.allowed.burst);
+            buckets.retain(|_, bucket| bucket.refilled(bucket.limit, now).tokens < bucket.limit.burst);
         }
-        let full = Bucket { tokens: allowed.burst, at: now, allowed };
-        let bucket = buckets.get(name).map_or(full, |bucket| bucket.refilled(allowed, now));
+        let full = TokenBucket { tokens: limit.burst, refilled_at: now, limit };
+        let bucket = buckets.get(name).map_or(full, |bucket| bucket.refilled(limit, now));
         let items = items as f64;
-        let missing = items.min(allowed.burst) - bucket.tokens;
+        let missing = items.min(limit.burst) - bucket.tokens;
         if missing > 0.0 {
-            return Err(Duration::try_from_secs_f64(missing / allowed.rate).unwrap_or(Duration::MAX));
+            return Err(Duration::try_from_secs_f64(missing / limit.rate).unwrap_or(Duration::MAX));
         }
-        let taken = Bucket { tokens: bucket.tokens - items, ..bucket };
-        if let Some(known) = buckets.get_mut(name) {
-            *known = taken;
+        let updated = TokenBucket { tokens: bucket.tokens - items, ..bucket };
+        if let Some(existing) = buckets.get_mut(name) {
+            *existing = updated;
         } else if buckets.len() < MAX_BUCKETS {
-            buckets.insert(name.to_owned(), taken);
+            buckets.insert(name.to_owned(), updated);
         }
         Ok(())
     }
@@ -77,12 +77,12 @@ impl TokenBuckets {
 mod tests {
     use super::*;
 
-    const ALLOWED: Rate = Rate { rate: 10.0, burst: 100.0 };
+    const LIMIT: TokenRate = TokenRate { rate: 10.0, burst: 100.0 };
 
     #[test]
-    fn buckets_refill_and_bear_a_debt() {
-        let rates = TokenBuckets::default();
-        let take = |name, items, seconds| rates.take(name, items, ALLOWED, Duration::from_secs(seconds));
+    fn buckets_refill_and_allow_debt() {
+        let buckets = TokenBuckets::default();
+        let take = |name, items, seconds| buckets.take(name, items, LIMIT, Duration::from_secs(seconds));
         assert_eq!(take("a", 100, 5), Ok(()));
         assert_eq!(take("a", 20, 6), Err(Duration::from_secs(1)));
         assert_eq!((take("a", 20, 7), take("b", 1, 7)), (Ok(()), Ok(())));
@@ -91,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn full_buckets_are_forgotten_first() {
-        let rates = TokenBuckets::default();
-        for at in 0..MAX_BUCKETS {
-            rates.take(&at.to_string(), 1, ALLOWED, Duration::ZERO).unwrap();
+    fn evicts_full_buckets_first() {
+        let buckets = TokenBuckets::default();
+        for index in 0..MAX_BUCKETS {
+            buckets.take(&index.to_string(), 1, LIMIT, Duration::ZERO).unwrap();
         }
-        rates.take("0", 100, ALLOWED, Duration::from_secs(1)).unwrap();
-        rates.take("new", 100, ALLOWED, Duration::from_secs(1)).unwrap();
-        assert!(rates.take("new", 1, ALLOWED, Duration::from_secs(1)).is_err());
-        assert!(rates.take("0", 1, ALLOWED, Duration::from_secs(1)).is_err());
+        buckets.take("0", 100, LIMIT, Duration::from_secs(1)).unwrap();
+        buckets.take("new", 100, LIMIT, Duration::from_secs(1)).unwrap();
+        assert!(buckets.take("new", 1, LIMIT, Duration::from_secs(1)).is_err());
+        assert!(buckets.take("0", 1, LIMIT, Duration::from_secs(1)).is_err());
     }
 }

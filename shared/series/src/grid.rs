@@ -107,18 +107,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_cover_the_time_up_to_them() {
+    fn bucket_ends_at_its_point() {
         let grid = StepGrid::covering(301, 599, 60);
         assert_eq!((grid.start_ns, grid.points, grid.after_ns(), grid.until_ns()), (300, 6, 240, 600));
         assert_eq!(
-            [240, 241, 300, 301, 600, 601].map(|at| grid.bucket_index(at)),
+            [240, 241, 300, 301, 600, 601].map(|time_ns| grid.bucket_index(time_ns)),
             [None, Some(0), Some(0), Some(1), Some(5), None]
         );
         assert_eq!(StepGrid::covering(0, 1800, 300).points, 7);
     }
 
     #[test]
-    fn a_range_includes_its_end_only_if_it_is_a_point() {
+    fn range_includes_end_only_if_aligned_to_step() {
         let times = |start, end, step| StepGrid::from_range(start, end, step).times().collect::<Vec<_>>();
         assert_eq!(times(10, 30, 10), [10, 20, 30]);
         assert_eq!(times(10, 29, 10), [10, 20]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_ranges_are_bounded() {
+    fn limits_point_count_of_huge_ranges() {
         assert_eq!(StepGrid::from_range(0, i64::MAX, 1).points, u32::MAX as usize);
         assert_eq!(StepGrid::from_range(i64::MIN, i64::MAX, 1).points, 0);
     }

@@ -10,5 +10,5 @@ mod operator;
 mod ranking;
 
 pub use grid::{StepGrid, step_count};
-pub use operator::{Arithmetic, Comparison, FloatOperator};
-pub use ranking::Ranking;
+pub use operator::{ArithmeticOperator, Comparison, FloatOperator};
+pub use ranking::RankOrder;

@@ -2,7 +2,7 @@
 
 /// An arithmetic operator. Results follow IEEE 754 unless stated otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arithmetic {
+pub enum ArithmeticOperator {
     /// Addition.
     Add,
     /// Subtraction.
@@ -21,7 +21,7 @@ pub enum Arithmetic {
     Atan2,
 }
 
-impl Arithmetic {
+impl ArithmeticOperator {
     /// Applies the operator.
     #[must_use]
     #[inline]
@@ -92,7 +92,7 @@ impl Comparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FloatOperator {
     /// Computes a new value.
-    Arithmetic(Arithmetic),
+    Arithmetic(ArithmeticOperator),
     /// Keeps the sample if the comparison is true and drops it otherwise.
     Filter(Comparison),
     /// Returns 1 if the comparison is true and 0 otherwise.
@@ -128,13 +128,13 @@ mod tests {
 
     #[test]
     fn division_by_zero_depends_on_the_operator() {
-        assert_eq!(Arithmetic::Div.apply(1.0, 0.0), f64::INFINITY);
-        assert!(Arithmetic::DivOrNan.apply(1.0, -0.0).is_nan());
-        assert_eq!(Arithmetic::DivOrNan.apply(1.0, 4.0), 0.25);
+        assert_eq!(ArithmeticOperator::Div.apply(1.0, 0.0), f64::INFINITY);
+        assert!(ArithmeticOperator::DivOrNan.apply(1.0, -0.0).is_nan());
+        assert_eq!(ArithmeticOperator::DivOrNan.apply(1.0, 4.0), 0.25);
     }
 
     #[test]
-    fn a_comparison_filters_unless_it_returns_bool() {
+    fn comparison_filters_without_bool_modifier() {
         let less = |return_bool| FloatOperator::from_comparison(Comparison::Less, return_bool);
         assert_eq!(less(false).apply(2.0, 5.0, 5.0), Some(5.0));
         assert_eq!(less(false).apply(f64::NAN, 5.0, 5.0), None);

@@ -4,14 +4,14 @@ use std::cmp::Ordering;
 
 /// An order of sample values. NaN ranks last in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ranking {
+pub struct RankOrder {
     /// Whether larger values rank first.
     pub descending: bool,
     /// Whether -0 is less than 0. Otherwise they tie.
     pub signed_zeros: bool,
 }
 
-impl Ranking {
+impl RankOrder {
     /// Compares two values; the value that ranks first is `Less`.
     #[must_use]
     #[inline]
@@ -50,12 +50,12 @@ impl Ranking {
 mod tests {
     use super::*;
 
-    const TOP: Ranking = Ranking { descending: true, signed_zeros: true };
-    const BOTTOM: Ranking = Ranking { descending: false, signed_zeros: true };
+    const TOP: RankOrder = RankOrder { descending: true, signed_zeros: true };
+    const BOTTOM: RankOrder = RankOrder { descending: false, signed_zeros: true };
 
     /// Checks the indexes of the selected values. The lower index wins a tie.
     #[track_caller]
-    fn check(ranking: Ranking, values: &[f64], k: usize, expected: &[usize]) {
+    fn check(ranking: RankOrder, values: &[f64], k: usize, expected: &[usize]) {
         let mut indexes: Vec<usize> = (0..values.len()).rev().collect();
         let (selected, _) = ranking.split_top_k(&mut indexes, k, |index| values[*index], |a, b| a.cmp(b));
         let mut selected = selected.to_vec();
@@ -80,6 +80,6 @@ mod tests {
     #[test]
     fn zeros_tie_unless_they_are_signed() {
         check(TOP, &[-0.0, 0.0], 1, &[1]);
-        check(Ranking { signed_zeros: false, ..TOP }, &[-0.0, 0.0], 1, &[0]);
+        check(RankOrder { signed_zeros: false, ..TOP }, &[-0.0, 0.0], 1, &[0]);
     }
 }

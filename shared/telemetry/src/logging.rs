@@ -13,7 +13,9 @@ use crate::self_monitoring::{LineLayer, SpanLayer, TelemetryBuffers};
 
 /// Error for a log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("log filter {filter:?}: {reason}; write it as `info` or `info,tricord_querier=debug`")]
+#[error(
+    "invalid log filter {filter:?}: {reason}; use a value such as `info` or `info,tricord_querier=debug`"
+)]
 pub struct LogFilterError {
     filter: String,
     reason: String,
@@ -39,28 +41,32 @@ pub enum LogFormat {
 pub fn init_logging(
     format: LogFormat,
     filter: &str,
-    collected: Option<TelemetryBuffers>,
+    buffers: Option<TelemetryBuffers>,
 ) -> Result<(), LogFilterError> {
     let parsed = parse_filter(filter)?;
-    let lines = match format {
+    let stderr_layer = match format {
         LogFormat::Text => {
-            let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
+            let use_color = std::io::IsTerminal::is_terminal(&std::io::stderr());
             fmt::layer()
-                .fmt_fields(fields::Fields::default())
+                .fmt_fields(fields::FieldFormatter::default())
                 .with_writer(std::io::stderr)
-                .with_ansi(colours)
+                .with_ansi(use_color)
                 .boxed()
         }
         LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };
-    let (spans, kept) = match collected {
+    let (span_layer, line_layer) = match buffers {
         Some(TelemetryBuffers { spans, lines }) => {
             (Some(SpanLayer::filtered(spans)), Some(LineLayer::filtered(lines, parse_filter(filter)?)))
         }
         None => (None, None),
     };
     // Tests initialize logging several times per process. The first setup stays.
-    let _ = tracing_subscriber::registry().with(spans).with(kept).with(lines.with_filter(parsed)).try_init();
+    let _ = tracing_subscriber::registry()
+        .with(span_layer)
+        .with(line_layer)
+        .with(stderr_layer.with_filter(parsed))
+        .try_init();
     Ok(())
 }
 
@@ -76,10 +82,11 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
     // These crates are silenced unless the filter names them. openraft logs every election step at info
     // level, and several errors per second while a member is unreachable, which the metadata service already
     // logs once. The certificate verifier's messages are repeated in the errors that it returns.
-    let quiet = ["openraft", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
-    let quieter = quiet.fold(filter.to_owned(), |filter, name| format!("{name}=off,{filter}"));
+    let noisy_crates =
+        ["openraft", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
+    let directives = noisy_crates.fold(filter.to_owned(), |filter, name| format!("{name}=off,{filter}"));
     EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
-        .parse(quieter)
+        .parse(directives)
         .map_err(|error| LogFilterError { filter: filter.to_owned(), reason: error.to_string() })
 }

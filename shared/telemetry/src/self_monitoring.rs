@@ -35,7 +35,7 @@ const LOG_TARGET: &str = "tricord_runtime::telemetry";
 pub const TARGET: &str = "tricord::request";
 
 /// The tenant that stores the self-monitoring data.
-pub const TENANT: &str = tricord_model::Tenant::OWN;
+pub const TENANT: &str = tricord_model::Tenant::SELF_MONITORING;
 
 /// The buffers for the spans and log lines of this process.
 #[derive(Clone)]
@@ -68,7 +68,7 @@ pub trait SelfMonitoringSink: Send + Sync + 'static {
 
 /// The identity of the monitored process.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct ProcessIdentity {
     /// The `job` label and `service.name` attribute: `tricord-<role>`, or `tricord` if the process runs all
     /// roles.
     pub service: String,
@@ -79,10 +79,10 @@ pub struct Source {
 }
 
 /// The maximum number of spans or log lines in one request to the sink.
-const ITEMS_PER_REQUEST: usize = 1_000;
+const MAX_ITEMS_PER_REQUEST: usize = 1_000;
 /// The maximum flush interval for log lines. Users tail them, so they do not wait for the next metrics
 /// snapshot.
-const LINES_EVERY: Duration = Duration::from_secs(1);
+const LINE_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the last writes at shutdown.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -90,102 +90,114 @@ const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// everything once more at shutdown.
 pub async fn run_self_monitoring(
     metrics: Metrics,
-    collected: TelemetryBuffers,
-    source: Source,
+    buffers: TelemetryBuffers,
+    process: ProcessIdentity,
     sink: Arc<dyn SelfMonitoringSink>,
     interval: Duration,
     shutdown: Shutdown,
 ) {
-    let TelemetryBuffers { spans, lines } = collected;
-    let snapshots = keep(interval, &shutdown, || hand_over(&metrics, &spans, &source, &*sink));
-    let lines = keep(interval.min(LINES_EVERY), &shutdown, || hand_over_lines(&lines, &source, &*sink));
+    let TelemetryBuffers { spans, lines } = buffers;
+    let snapshots =
+        run_periodically(interval, &shutdown, || flush_metrics_and_spans(&metrics, &spans, &process, &*sink));
+    let lines = run_periodically(interval.min(LINE_FLUSH_INTERVAL), &shutdown, || {
+        flush_lines(&lines, &process, &*sink)
+    });
     line::without_self_logging(async { tokio::join!(snapshots, lines) }).await;
 }
 
 /// Runs `work` every `interval` and once more at shutdown. A run that is in progress at shutdown is completed
 /// rather than restarted, because the sink may have written part of it.
-async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, work: impl Fn() -> F) {
+async fn run_periodically<F: Future<Output = ()>>(
+    interval: Duration,
+    shutdown: &Shutdown,
+    work: impl Fn() -> F,
+) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut under_way = pin!(None);
+    let mut in_flight = pin!(None);
     // The first tick is immediate, so it captures only the startup.
     loop {
         tokio::select! {
-            _ = ticks.tick() => under_way.set(Some(work())),
+            _ = ticks.tick() => in_flight.set(Some(work())),
             () = shutdown.cancelled() => break,
         }
-        let Some(working) = under_way.as_mut().as_pin_mut() else { continue };
+        let Some(current_run) = in_flight.as_mut().as_pin_mut() else { continue };
         tokio::select! {
-            () = working => under_way.set(None),
+            () = current_run => in_flight.set(None),
             () = shutdown.cancelled() => break,
         }
     }
-    let rest = async {
-        if let Some(working) = under_way.as_mut().as_pin_mut() {
-            working.await;
+    let final_flush = async {
+        if let Some(current_run) = in_flight.as_mut().as_pin_mut() {
+            current_run.await;
         }
         work().await;
     };
     // If the whole cluster is stopping, no node accepts the last write. It must not delay the shutdown.
-    if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, rest).await.is_err() {
-        tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
+    if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, final_flush).await.is_err() {
+        tracing::debug!(target: LOG_TARGET, "timeout writing the final self-monitoring data");
     }
 }
 
-async fn hand_over(metrics: &Metrics, spans: &SpanBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
-    let labels = [("job", source.service.as_str()), ("instance", source.instance.as_str())];
+async fn flush_metrics_and_spans(
+    metrics: &Metrics,
+    spans: &SpanBuffer,
+    process: &ProcessIdentity,
+    sink: &dyn SelfMonitoringSink,
+) {
+    let labels = [("job", process.service.as_str()), ("instance", process.instance.as_str())];
     sink.write_metrics(with_labels(&metrics.encode(), &labels)).await;
     loop {
-        let finished = spans.drain(ITEMS_PER_REQUEST);
+        let finished = spans.drain(MAX_ITEMS_PER_REQUEST);
         if finished.is_empty() {
             return;
         }
-        sink.write_spans(spans_request(finished, source)).await;
+        sink.write_spans(spans_request(finished, process)).await;
     }
 }
 
-async fn hand_over_lines(lines: &LineBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
+async fn flush_lines(lines: &LineBuffer, process: &ProcessIdentity, sink: &dyn SelfMonitoringSink) {
     loop {
-        let oldest = lines.oldest(ITEMS_PER_REQUEST);
-        if oldest.is_empty() || !sink.write_lines(lines_request(oldest, source)).await {
+        let oldest = lines.oldest(MAX_ITEMS_PER_REQUEST);
+        if oldest.is_empty() || !sink.write_lines(lines_request(oldest, process)).await {
             return;
         }
-        lines.written();
+        lines.mark_written();
     }
 }
 
-fn text_attribute(key: &str, value: &str) -> KeyValue {
+fn string_attribute(key: &str, value: &str) -> KeyValue {
     let value = AnyValue { value: Some(any_value::Value::StringValue(value.to_owned())) };
     KeyValue { key: key.to_owned(), value: Some(value), ..Default::default() }
 }
 
 /// Returns the OTLP resource that describes the process.
-fn resource(source: &Source) -> Resource {
+fn resource(process: &ProcessIdentity) -> Resource {
     let attributes = vec![
-        text_attribute("service.name", &source.service),
-        text_attribute("service.instance.id", &source.instance),
-        text_attribute("service.version", env!("CARGO_PKG_VERSION")),
-        text_attribute("role", &source.role),
+        string_attribute("service.name", &process.service),
+        string_attribute("service.instance.id", &process.instance),
+        string_attribute("service.version", env!("CARGO_PKG_VERSION")),
+        string_attribute("role", &process.role),
     ];
     Resource { attributes, ..Resource::default() }
 }
 
-fn spans_request(spans: Vec<Span>, source: &Source) -> ExportTraceServiceRequest {
+fn spans_request(spans: Vec<Span>, process: &ProcessIdentity) -> ExportTraceServiceRequest {
     let scope = InstrumentationScope {
         name: "tricord".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
     };
     let scope_spans = vec![ScopeSpans { scope: Some(scope), spans, ..Default::default() }];
-    let resource = Some(resource(source));
+    let resource = Some(resource(process));
     ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans { resource, scope_spans, ..Default::default() }],
     }
 }
 
-fn lines_request(log_records: Vec<LogRecord>, source: &Source) -> ExportLogsServiceRequest {
+fn lines_request(log_records: Vec<LogRecord>, process: &ProcessIdentity) -> ExportLogsServiceRequest {
     let scope_logs = vec![ScopeLogs { log_records, ..Default::default() }];
-    let resource = Some(resource(source));
+    let resource = Some(resource(process));
     ExportLogsServiceRequest {
         resource_logs: vec![ResourceLogs { resource, scope_logs, ..Default::default() }],
     }
@@ -205,19 +217,19 @@ fn with_labels(exposition: &str, labels: &[(&str, &str)]) -> String {
         match name_end {
             None => out.push_str(line),
             Some(end) => {
-                let (name, rest) = line.split_at(end);
+                let (name, final_flush) = line.split_at(end);
                 out.push_str(name);
                 out.push('{');
                 out.push_str(&added);
-                match rest.strip_prefix('{') {
-                    Some(rest) if rest.starts_with('}') => out.push_str(rest),
-                    Some(rest) => {
+                match final_flush.strip_prefix('{') {
+                    Some(final_flush) if final_flush.starts_with('}') => out.push_str(final_flush),
+                    Some(final_flush) => {
                         out.push(',');
-                        out.push_str(rest);
+                        out.push_str(final_flush);
                     }
                     None => {
                         out.push('}');
-                        out.push_str(rest);
+                        out.push_str(final_flush);
                     }
                 }
             }
@@ -249,7 +261,7 @@ mod tests {
         spans: Mutex<usize>,
         /// The number of lines in each request.
         lines: Mutex<Vec<usize>>,
-        refuses_lines: AtomicBool,
+        rejects_lines: AtomicBool,
     }
 
     #[async_trait::async_trait]
@@ -262,27 +274,34 @@ mod tests {
         }
         async fn write_lines(&self, request: ExportLogsServiceRequest) -> bool {
             self.lines.lock().push(request.resource_logs[0].scope_logs[0].log_records.len());
-            !self.refuses_lines.swap(false, Ordering::Relaxed)
+            !self.rejects_lines.swap(false, Ordering::Relaxed)
         }
     }
 
-    fn source() -> Source {
-        Source { service: "tricord".into(), role: "all".into(), instance: "host:1".into() }
+    fn test_process() -> ProcessIdentity {
+        ProcessIdentity { service: "tricord".into(), role: "all".into(), instance: "host:1".into() }
     }
 
     #[tokio::test]
-    async fn hands_over_everything_before_it_ends() {
+    async fn flushes_everything_at_shutdown() {
         let metrics = Metrics::new();
         metrics.counter("tricord_things", "Things").inc();
-        let (collected, sink, shutdown) =
+        let (buffers, sink, shutdown) =
             (TelemetryBuffers::new(10, &metrics), Arc::new(RecordingSink::default()), Shutdown::new());
         for _ in 0..12 {
-            collected.spans.push(Span::default());
-            collected.lines.push(LogRecord::default(), 1);
+            buffers.spans.push(Span::default());
+            buffers.lines.push(LogRecord::default(), 1);
         }
         shutdown.trigger();
-        run_self_monitoring(metrics, collected, source(), sink.clone(), Duration::from_secs(3600), shutdown)
-            .await;
+        run_self_monitoring(
+            metrics,
+            buffers,
+            test_process(),
+            sink.clone(),
+            Duration::from_secs(3600),
+            shutdown,
+        )
+        .await;
         let last = sink.metrics.lock().last().unwrap().clone();
         for (name, value) in
             [("things", 1), ("own_spans_dropped", 2), ("own_log_lines_dropped", 2), ("own_log_lines", 10)]
@@ -294,14 +313,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_that_were_not_written_come_again() {
+    async fn retries_rejected_lines() {
         let (lines, sink) = (LineBuffer::new(10, &Metrics::new()), RecordingSink::default());
         lines.push(LogRecord::default(), 1);
-        sink.refuses_lines.store(true, Ordering::Relaxed);
-        hand_over_lines(&lines, &source(), &sink).await;
+        sink.rejects_lines.store(true, Ordering::Relaxed);
+        flush_lines(&lines, &test_process(), &sink).await;
         lines.push(LogRecord::default(), 1);
-        hand_over_lines(&lines, &source(), &sink).await;
-        hand_over_lines(&lines, &source(), &sink).await;
-        assert_eq!(*sink.lines.lock(), [1, 1, 1], "the same request, and then the rest");
+        flush_lines(&lines, &test_process(), &sink).await;
+        flush_lines(&lines, &test_process(), &sink).await;
+        assert_eq!(*sink.lines.lock(), [1, 1, 1], "expected an identical retry, then the remaining line");
     }
 }

@@ -3,166 +3,166 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use crate::dialect::{Dialect, Function, Kind};
+use crate::dialect::{Dialect, ParameterType, TemplateFunction};
 use crate::escape::quote;
-use crate::literal::Constant;
-use crate::pattern::Pattern;
-use crate::text::characters;
+use crate::literal::Literal;
+use crate::pattern::CompiledPattern;
+use crate::text::to_str_lossy;
 
 /// A parsed template, with the templates that it defines.
 #[derive(Debug)]
-pub struct Program<D: Dialect> {
+pub struct ParsedTemplate<D: Dialect> {
     pub(crate) name: Box<str>,
     /// The source, for the line and column of errors.
-    pub(crate) text: Box<str>,
+    pub(crate) source: Box<str>,
     /// All templates by name. The main template is stored under `name`.
-    pub(crate) templates: BTreeMap<Box<str>, List<D>>,
+    pub(crate) templates: BTreeMap<Box<str>, NodeList<D>>,
 }
 
 /// A sequence of nodes.
-pub(crate) type List<D> = Vec<Node<D>>;
+pub(crate) type NodeList<D> = Vec<TemplateNode<D>>;
 
 #[derive(Debug)]
-pub(crate) enum Node<D: Dialect> {
+pub(crate) enum TemplateNode<D: Dialect> {
     Text(Box<str>),
     /// `{{ pipe }}`, which prints unless it sets variables.
-    Action(Pipe<D>),
-    If(Branch<D>),
-    With(Branch<D>),
-    Range(Branch<D>),
-    Call(Call<D>),
+    Action(Pipeline<D>),
+    If(ControlBlock<D>),
+    With(ControlBlock<D>),
+    Range(ControlBlock<D>),
+    TemplateCall(TemplateCall<D>),
     Break,
     Continue,
 }
 
 /// A template invocation: `{{ template "name" pipeline }}`.
 #[derive(Debug)]
-pub(crate) struct Call<D: Dialect> {
-    pub(crate) at: usize,
+pub(crate) struct TemplateCall<D: Dialect> {
+    pub(crate) offset: usize,
     pub(crate) name: Box<str>,
-    pub(crate) with: Option<Pipe<D>>,
+    pub(crate) argument: Option<Pipeline<D>>,
 }
 
 /// `if`, `with` or `range`: a pipeline and body for the keyword and for each `else if`, then the `else` body.
 #[derive(Debug)]
-pub(crate) struct Branch<D: Dialect> {
-    pub(crate) arms: Vec<(Pipe<D>, List<D>)>,
-    pub(crate) otherwise: List<D>,
+pub(crate) struct ControlBlock<D: Dialect> {
+    pub(crate) arms: Vec<(Pipeline<D>, NodeList<D>)>,
+    pub(crate) else_body: NodeList<D>,
 }
 
 /// Commands separated by `|`, optionally preceded by a variable declaration or assignment.
 #[derive(Debug)]
-pub(crate) struct Pipe<D: Dialect> {
-    pub(crate) at: usize,
+pub(crate) struct Pipeline<D: Dialect> {
+    pub(crate) offset: usize,
     /// The variables that receive the result. Names include the `$`.
     pub(crate) variables: Vec<Box<str>>,
     /// Whether the variables are assigned with `=` instead of declared with `:=`.
-    pub(crate) assigns: bool,
-    pub(crate) commands: Vec<Command<D>>,
+    pub(crate) is_assignment: bool,
+    pub(crate) commands: Vec<PipelineCommand<D>>,
 }
 
 /// One stage of a pipeline.
 #[derive(Debug)]
-pub(crate) struct Command<D: Dialect> {
-    pub(crate) at: usize,
+pub(crate) struct PipelineCommand<D: Dialect> {
+    pub(crate) offset: usize,
     /// The function or value, followed by its arguments. Never empty.
-    pub(crate) words: Vec<Word<D>>,
+    pub(crate) operands: Vec<Operand<D>>,
 }
 
 /// An element of a command, with its byte offset in the source.
 #[derive(Debug)]
-pub(crate) struct Word<D: Dialect> {
-    pub(crate) at: usize,
-    pub(crate) term: Term<D>,
+pub(crate) struct Operand<D: Dialect> {
+    pub(crate) offset: usize,
+    pub(crate) kind: OperandKind<D>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Term<D: Dialect> {
+pub(crate) enum OperandKind<D: Dialect> {
     Dot,
     Nil,
     /// A constant and its source text.
-    Constant(Constant, Box<str>),
+    Constant(Literal, Box<str>),
     /// `.a.b`
     Field(Vec<Box<str>>),
     /// `$x.a.b`
     Variable(Box<str>, Vec<Box<str>>),
-    Function(&'static Function<D>),
-    Pipe(Box<Pipe<D>>),
+    Function(&'static TemplateFunction<D>),
+    Pipe(Box<Pipeline<D>>),
     /// `(…).a.b`
-    Chain(Box<Word<D>>, Vec<Box<str>>),
+    Chain(Box<Operand<D>>, Vec<Box<str>>),
 }
 
-impl<D: Dialect> Command<D> {
+impl<D: Dialect> PipelineCommand<D> {
     /// Creates a command, and compiles its first argument if that is a constant regular expression.
-    pub(crate) fn new(at: usize, mut words: Vec<Word<D>>) -> Self {
-        if let [Word { term: Term::Function(function), .. }, pattern, ..] = &mut words[..]
-            && function.kind(0) == Kind::Regex
-            && let Term::Constant(constant, _) = &mut pattern.term
-            && let Constant::Text(source) = &*constant
+    pub(crate) fn new(offset: usize, mut operands: Vec<Operand<D>>) -> Self {
+        if let [Operand { kind: OperandKind::Function(function), .. }, pattern, ..] = &mut operands[..]
+            && function.parameter_type(0) == ParameterType::Regex
+            && let OperandKind::Constant(constant, _) = &mut pattern.kind
+            && let Literal::Text(source) = &*constant
             // As in Go, an invalid expression fails at execution.
-            && let Ok(regex) = D::compile_regex(&characters(source))
+            && let Ok(regex) = D::compile_regex(&to_str_lossy(source))
         {
-            *constant = Constant::Regex(Pattern { source: source.clone(), regex });
+            *constant = Literal::Regex(CompiledPattern { source: source.clone(), regex });
         }
-        Self { at, words }
+        Self { offset, operands }
     }
 }
 
-fn fields(names: &[Box<str>], out: &mut Formatter<'_>) -> fmt::Result {
+fn write_fields(names: &[Box<str>], out: &mut Formatter<'_>) -> fmt::Result {
     names.iter().try_for_each(|name| write!(out, ".{name}"))
 }
 
-fn joined<T: Display>(parts: &[T], between: &str, out: &mut Formatter<'_>) -> fmt::Result {
+fn write_joined<T: Display>(parts: &[T], separator: &str, out: &mut Formatter<'_>) -> fmt::Result {
     for (index, part) in parts.iter().enumerate() {
         if index > 0 {
-            out.write_str(between)?;
+            out.write_str(separator)?;
         }
         part.fmt(out)?;
     }
     Ok(())
 }
 
-impl<D: Dialect> Display for Word<D> {
+impl<D: Dialect> Display for Operand<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        match &self.term {
-            Term::Dot => out.write_str("."),
-            Term::Nil => out.write_str("nil"),
-            Term::Constant(_, written) => out.write_str(written),
-            Term::Field(names) => fields(names, out),
-            Term::Variable(name, names) => {
+        match &self.kind {
+            OperandKind::Dot => out.write_str("."),
+            OperandKind::Nil => out.write_str("nil"),
+            OperandKind::Constant(_, source) => out.write_str(source),
+            OperandKind::Field(names) => write_fields(names, out),
+            OperandKind::Variable(name, names) => {
                 out.write_str(name)?;
-                fields(names, out)
+                write_fields(names, out)
             }
-            Term::Function(function) => out.write_str(function.name),
-            Term::Pipe(pipe) => write!(out, "({pipe})"),
-            Term::Chain(word, names) => {
-                word.fmt(out)?;
-                fields(names, out)
+            OperandKind::Function(function) => out.write_str(function.name),
+            OperandKind::Pipe(pipe) => write!(out, "({pipe})"),
+            OperandKind::Chain(operand, names) => {
+                operand.fmt(out)?;
+                write_fields(names, out)
             }
         }
     }
 }
 
-impl<D: Dialect> Display for Command<D> {
+impl<D: Dialect> Display for PipelineCommand<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        joined(&self.words, " ", out)
+        write_joined(&self.operands, " ", out)
     }
 }
 
-impl<D: Dialect> Display for Pipe<D> {
+impl<D: Dialect> Display for Pipeline<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         if !self.variables.is_empty() {
-            joined(&self.variables, ", ", out)?;
-            out.write_str(if self.assigns { " = " } else { " := " })?;
+            write_joined(&self.variables, ", ", out)?;
+            out.write_str(if self.is_assignment { " = " } else { " := " })?;
         }
-        joined(&self.commands, " | ", out)
+        write_joined(&self.commands, " | ", out)
     }
 }
 
-impl<D: Dialect> Display for Call<D> {
+impl<D: Dialect> Display for TemplateCall<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         write!(out, "{{{{template {}", quote(self.name.as_bytes(), '"', false))?;
-        if let Some(pipe) = &self.with {
+        if let Some(pipe) = &self.argument {
             write!(out, " {pipe}")?;
         }
         out.write_str("}}")

@@ -10,7 +10,7 @@ pub const STEP_COST: usize = 256;
 
 /// Execution limits and costs that depend on the dialect.
 #[derive(Debug)]
-pub struct Limits {
+pub struct TemplateLimits {
     /// The maximum length of the output and of any string that a function returns.
     pub max_text_bytes: usize,
     /// The cost in bytes of compiling a regular expression that is not a constant.
@@ -23,7 +23,7 @@ pub struct Limits {
     pub work_limit_message: &'static str,
 }
 
-impl Limits {
+impl TemplateLimits {
     /// Fails if `length` exceeds `max_text_bytes`.
     #[inline]
     pub(crate) fn check_length(&self, length: usize) -> Result<(), String> {
@@ -38,14 +38,14 @@ impl Limits {
 
 /// The remaining work of one execution, measured in bytes.
 #[derive(Debug)]
-pub struct Budget {
+pub struct WorkBudget {
     remaining_bytes: Cell<usize>,
-    limits: &'static Limits,
+    limits: &'static TemplateLimits,
 }
 
-impl Budget {
+impl WorkBudget {
     #[inline]
-    pub(crate) fn new(limits: &'static Limits) -> Self {
+    pub(crate) fn new(limits: &'static TemplateLimits) -> Self {
         Self { remaining_bytes: Cell::new(MAX_WORK_BYTES), limits }
     }
 
@@ -62,12 +62,12 @@ impl Budget {
 #[derive(Debug)]
 pub struct TextBuilder {
     bytes: Vec<u8>,
-    pub(crate) limits: &'static Limits,
+    pub(crate) limits: &'static TemplateLimits,
 }
 
 impl TextBuilder {
     #[inline]
-    pub(crate) fn new(limits: &'static Limits) -> Self {
+    pub(crate) fn new(limits: &'static TemplateLimits) -> Self {
         Self { bytes: Vec::new(), limits }
     }
 

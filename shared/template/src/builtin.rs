@@ -5,73 +5,81 @@ mod time;
 
 use std::cmp::Ordering;
 
-use self::compare::{equal, order};
-use crate::dialect::{Args, Body, Dialect, Env, Function, FunctionResult, Kind};
+use self::compare::{checked_compare, equals_any};
+use crate::dialect::{
+    Dialect, FunctionArgs, FunctionBody, FunctionEnv, FunctionResult, ParameterType, TemplateFunction,
+};
 use crate::value::{IntKind, Value};
 use crate::{escape, print, printf};
 
-const ONE: &[Kind] = &[Kind::Raw];
-const TWO: &[Kind] = &[Kind::Raw, Kind::Raw];
+const ONE_PARAMETER: &[ParameterType] = &[ParameterType::Raw];
+const TWO_PARAMETERS: &[ParameterType] = &[ParameterType::Raw, ParameterType::Raw];
 
-impl<D: Dialect> Function<D> {
+impl<D: Dialect> TemplateFunction<D> {
     /// The functions that every dialect has.
     pub const BUILTINS: &'static [Self] = &[
-        Self::intrinsic("and", Body::ShortCircuit(false)),
-        Self::intrinsic("or", Body::ShortCircuit(true)),
-        Self::intrinsic("call", Body::Indirect),
-        Self::new("not", ONE, |_, args| Ok(Value::Bool(!args.get(0).is_true()))),
-        Self::new("len", ONE, |_, args| Ok(Value::size(length::<D>(args.get(0))?))),
-        Self::variadic("index", ONE, Kind::Raw, index::<D>),
-        Self::variadic("slice", ONE, Kind::Raw, slice::<D>),
-        Self::variadic("print", &[], Kind::Any, |env, args| {
-            env.text(print::joined(env.builder(), &args.0, print::value)?)
+        Self::intrinsic("and", FunctionBody::ShortCircuit(false)),
+        Self::intrinsic("or", FunctionBody::ShortCircuit(true)),
+        Self::intrinsic("call", FunctionBody::Indirect),
+        Self::new("not", ONE_PARAMETER, |_, args| Ok(Value::Bool(!args.get(0).is_true()))),
+        Self::new("len", ONE_PARAMETER, |_, args| Ok(Value::from_usize(length::<D>(args.get(0))?))),
+        Self::variadic("index", ONE_PARAMETER, ParameterType::Raw, index::<D>),
+        Self::variadic("slice", ONE_PARAMETER, ParameterType::Raw, slice::<D>),
+        Self::variadic("print", &[], ParameterType::Any, |env, args| {
+            env.text_result(print::join_values(env.builder(), &args.0, print::write_default)?)
         }),
-        Self::variadic("println", &[], Kind::Any, |env, args| {
+        Self::variadic("println", &[], ParameterType::Any, |env, args| {
             let mut out = env.builder();
             for (position, value) in args.0.iter().enumerate() {
                 if position > 0 {
                     out.push(b" ")?;
                 }
-                print::value(&mut out, value)?;
+                print::write_default(&mut out, value)?;
             }
             out.push(b"\n")?;
-            env.text(out.into_bytes())
+            env.text_result(out.into_bytes())
         }),
-        Self::variadic("printf", &[Kind::Text], Kind::Any, |env, args| {
-            env.text(printf::printf(env.builder(), args.text(0), &args.0[1..])?)
+        Self::variadic("printf", &[ParameterType::Text], ParameterType::Any, |env, args| {
+            env.text_result(printf::printf(env.builder(), args.text(0), &args.0[1..])?)
         }),
-        Self::variadic("html", &[], Kind::Any, |env, args| env.text(escape::html(&unescaped(env, args)?))),
-        Self::variadic("js", &[], Kind::Any, |env, args| {
-            env.text(escape::js(&unescaped(env, args)?, D::JS_ESCAPES_DELETE))
+        Self::variadic("html", &[], ParameterType::Any, |env, args| {
+            env.text_result(escape::escape_html(&escape_input(env, args)?))
         }),
-        Self::variadic("urlquery", &[], Kind::Any, |env, args| env.text(escape::url(&unescaped(env, args)?))),
-        Self::variadic("eq", ONE, Kind::Raw, |_, args| {
-            Ok(Value::Bool(equal::<D>(args.get(0), &args.0[1..])?))
+        Self::variadic("js", &[], ParameterType::Any, |env, args| {
+            env.text_result(escape::escape_js(&escape_input(env, args)?, D::JS_ESCAPES_DELETE))
         }),
-        Self::new("ne", TWO, |_, args| Ok(Value::Bool(!equal::<D>(args.get(0), &args.0[1..])?))),
-        Self::new("lt", TWO, |_, args| ordered(&args, Ordering::is_lt, false)),
-        Self::new("le", TWO, |_, args| ordered(&args, Ordering::is_le, false)),
-        Self::new("gt", TWO, |_, args| ordered(&args, Ordering::is_gt, D::NAN_IS_GREATER)),
-        Self::new("ge", TWO, |_, args| ordered(&args, Ordering::is_ge, D::NAN_IS_GREATER)),
+        Self::variadic("urlquery", &[], ParameterType::Any, |env, args| {
+            env.text_result(escape::escape_query(&escape_input(env, args)?))
+        }),
+        Self::variadic("eq", ONE_PARAMETER, ParameterType::Raw, |_, args| {
+            Ok(Value::Bool(equals_any::<D>(args.get(0), &args.0[1..])?))
+        }),
+        Self::new("ne", TWO_PARAMETERS, |_, args| {
+            Ok(Value::Bool(!equals_any::<D>(args.get(0), &args.0[1..])?))
+        }),
+        Self::new("lt", TWO_PARAMETERS, |_, args| test_order(&args, Ordering::is_lt, false)),
+        Self::new("le", TWO_PARAMETERS, |_, args| test_order(&args, Ordering::is_le, false)),
+        Self::new("gt", TWO_PARAMETERS, |_, args| test_order(&args, Ordering::is_gt, D::NAN_IS_GREATER)),
+        Self::new("ge", TWO_PARAMETERS, |_, args| test_order(&args, Ordering::is_ge, D::NAN_IS_GREATER)),
     ];
 }
 
 /// Looks up a function among the built-ins and in the dialect's table.
-pub(crate) fn find_function<D: Dialect>(name: &str) -> Option<&'static Function<D>> {
-    Function::<D>::find(&[Function::<D>::BUILTINS], name).or_else(|| D::function(name))
+pub(crate) fn find_function<D: Dialect>(name: &str) -> Option<&'static TemplateFunction<D>> {
+    TemplateFunction::<D>::find(&[TemplateFunction::<D>::BUILTINS], name).or_else(|| D::find_function(name))
 }
 
 /// Tests the order of two arguments. Returns `if_nan` if either is NaN.
-fn ordered(args: &Args<'_>, test: fn(Ordering) -> bool, if_nan: bool) -> FunctionResult<'static> {
-    Ok(Value::Bool(order(args.get(0), args.get(1))?.map_or(if_nan, test)))
+fn test_order(args: &FunctionArgs<'_>, test: fn(Ordering) -> bool, if_nan: bool) -> FunctionResult<'static> {
+    Ok(Value::Bool(checked_compare(args.get(0), args.get(1))?.map_or(if_nan, test)))
 }
 
 /// Returns the input of an escaping function: its arguments, printed as an action would print them.
-fn unescaped<D: Dialect>(env: &Env<'_, D>, mut args: Args<'_>) -> Result<Vec<u8>, String> {
+fn escape_input<D: Dialect>(env: &FunctionEnv<'_, D>, mut args: FunctionArgs<'_>) -> Result<Vec<u8>, String> {
     for value in args.0.iter_mut().filter(|value| value.is_nil()) {
         *value = Value::text("<no value>");
     }
-    print::joined(env.builder(), &args.0, print::written)
+    print::join_values(env.builder(), &args.0, print::write_action_value)
 }
 
 fn length<D: Dialect>(value: &Value<'_>) -> Result<usize, String> {
@@ -91,7 +99,7 @@ fn pointee_type(value: &Value<'_>) -> &'static str {
 }
 
 /// Converts `index` to a position in `0..=length`.
-fn bound(index: &Value<'_>, length: usize) -> Result<usize, String> {
+fn checked_index(index: &Value<'_>, length: usize) -> Result<usize, String> {
     let index = match index {
         Value::Int(index, _) => *index,
         Value::Missing | Value::Nil => return Err("cannot index slice/array with nil".into()),
@@ -103,7 +111,7 @@ fn bound(index: &Value<'_>, length: usize) -> Result<usize, String> {
 
 /// Converts `index` to a position in `0..length`. `container` names the indexed type in the error.
 fn element_position<D: Dialect>(index: &Value<'_>, length: usize, container: &str) -> Result<usize, String> {
-    match bound(index, length)? {
+    match checked_index(index, length)? {
         position if position < length => Ok(position),
         _ if D::ERROR_STYLE.is_loki() => Err(format!("index out of range: {length}")),
         _ => Err(format!("reflect: {container} index out of range")),
@@ -118,7 +126,7 @@ fn map_key<'v>(index: &'v Value<'_>) -> Result<&'v [u8], String> {
     }
 }
 
-fn index<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult<'a> {
+fn index<'a, D: Dialect>(env: &FunctionEnv<'a, D>, mut args: FunctionArgs<'a>) -> FunctionResult<'a> {
     let mut item = args.take(0);
     if item.is_nil() {
         return Err("index of untyped nil".into());
@@ -144,7 +152,7 @@ fn index<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult
     Ok(item)
 }
 
-fn slice<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult<'a> {
+fn slice<'a, D: Dialect>(env: &FunctionEnv<'a, D>, mut args: FunctionArgs<'a>) -> FunctionResult<'a> {
     let item = args.take(0);
     let indexes = &args.0[1..];
     if item.is_nil() {
@@ -163,20 +171,20 @@ fn slice<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult
     };
     let mut bounds = [0, length, length];
     for (slot, index) in bounds.iter_mut().zip(indexes) {
-        *slot = bound(index, length)?;
+        *slot = checked_index(index, length)?;
     }
-    let [begin, end, limit] = bounds;
-    for (first, second) in [(begin, end), (end, limit)] {
+    let [start, end, limit] = bounds;
+    for (first, second) in [(start, end), (end, limit)] {
         if first > second {
             return Err(format!("invalid slice index: {first} > {second}"));
         }
     }
-    env.budget.spend((end - begin) * element_cost)?;
+    env.budget.spend((end - start) * element_cost)?;
     Ok(match item {
-        Value::Text(text) => Value::Text(text.slice(begin..end)),
-        Value::Html(text) => Value::Html(text.slice(begin..end)),
+        Value::Text(text) => Value::Text(text.slice(start..end)),
+        Value::Html(text) => Value::Html(text.slice(start..end)),
         Value::List(list) => {
-            let items = list.items.borrow()[begin..end].to_vec();
+            let items = list.items.borrow()[start..end].to_vec();
             Value::list(list.type_name, items)
         }
         other => other,

@@ -6,11 +6,13 @@ use std::fmt::Debug;
 
 use regex_automata::meta::Regex;
 
-use crate::budget::Limits;
+use crate::budget::TemplateLimits;
 use crate::value::Value;
 
-pub(crate) use function::Body;
-pub use function::{Args, Env, Function, FunctionResult, Implementation, Kind};
+pub(crate) use function::FunctionBody;
+pub use function::{
+    FunctionArgs, FunctionEnv, FunctionResult, NativeFunction, ParameterType, TemplateFunction,
+};
 
 /// A template language built on Go's `text/template`. Dialects are unit types and are resolved at compile
 /// time.
@@ -19,7 +21,7 @@ pub trait Dialect: Debug + Sized + 'static {
     type Context<'a>;
 
     /// The limits of one execution.
-    const LIMITS: &'static Limits;
+    const LIMITS: &'static TemplateLimits;
     /// The wording and location of errors.
     const ERROR_STYLE: ErrorStyle;
     /// Whether strings that functions return are reference-counted. That costs one more allocation per
@@ -36,22 +38,22 @@ pub trait Dialect: Debug + Sized + 'static {
     const JS_ESCAPES_DELETE: bool;
 
     /// Looks up a function that is not among [`TemplateFunction::BUILTINS`].
-    fn function(name: &str) -> Option<&'static Function<Self>>;
+    fn find_function(name: &str) -> Option<&'static TemplateFunction<Self>>;
 
     /// Looks up a method of `receiver`.
-    fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function<Self>>;
+    fn find_method(receiver: &Value<'_>, name: &str) -> Option<&'static TemplateFunction<Self>>;
 
     /// Compiles the argument for a [`ParameterType::Regex`] parameter.
     fn compile_regex(pattern: &str) -> Result<Regex, String>;
 
     /// Returns an entry of [`Value::Labels`], or the empty string. Only dialects that use that value
     /// implement this.
-    fn label<'a>(_env: &Env<'a, Self>, _name: &str) -> &'a str {
+    fn label<'a>(_env: &FunctionEnv<'a, Self>, _name: &str) -> &'a str {
         ""
     }
 
     /// Visits the entries of [`Value::Labels`], sorted by name.
-    fn visit_labels(_env: &Env<'_, Self>, _visit: &mut dyn FnMut(&str, &str)) {}
+    fn visit_labels(_env: &FunctionEnv<'_, Self>, _visit: &mut dyn FnMut(&str, &str)) {}
 }
 
 /// Selects between two sets of error messages. Both are user-visible: Loki's become the `__error_details__`

@@ -1,14 +1,14 @@
 //! Rounding and formatting of Go's `time.Duration`, in nanoseconds.
 
-const SECOND: i64 = 1_000_000_000;
+const NS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Converts `ns` to a unit that is `unit` nanoseconds long, with the same floating-point rounding as Go.
-pub(crate) fn units(ns: i64, unit: i64) -> f64 {
+pub(crate) fn to_units(ns: i64, unit: i64) -> f64 {
     (ns / unit) as f64 + (ns % unit) as f64 / unit as f64
 }
 
-pub(crate) fn seconds(ns: i64) -> f64 {
-    units(ns, SECOND)
+pub(crate) fn to_seconds(ns: i64) -> f64 {
+    to_units(ns, NS_PER_SECOND)
 }
 
 /// Rounds toward zero to a multiple of `step`. Returns `ns` unchanged if `step` is not positive.
@@ -22,29 +22,29 @@ pub(crate) fn round(ns: i64, step: i64) -> i64 {
         return ns;
     }
     let (ns, step) = (i128::from(ns), i128::from(step));
-    let rest = ns % step;
-    let near = ns - rest;
-    let rounded = if rest.abs() * 2 < step { near } else { near + step * rest.signum() };
+    let remainder = ns % step;
+    let truncated = ns - remainder;
+    let rounded = if remainder.abs() * 2 < step { truncated } else { truncated + step * remainder.signum() };
     i64::try_from(rounded).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })
 }
 
 /// Formats a duration as Go does: `1h2m3.5s`, or with a smaller unit below one second, such as `1.5ms`.
-pub(crate) fn show(ns: i64) -> String {
-    let size = ns.unsigned_abs();
+pub(crate) fn format(ns: i64) -> String {
+    let magnitude = ns.unsigned_abs();
     let sign = if ns < 0 { "-" } else { "" };
-    let (unit, digits, name) = match size {
+    let (unit, digits, unit_name) = match magnitude {
         0 => return "0s".into(),
         1..1_000 => (1, 0, "ns"),
         1_000..1_000_000 => (1_000, 3, "µs"),
         1_000_000..1_000_000_000 => (1_000_000, 6, "ms"),
         _ => (1_000_000_000, 9, "s"),
     };
-    let (whole, part) = (size / unit, size % unit);
-    let mut fraction = if part == 0 { String::new() } else { format!(".{part:0digits$}") };
+    let (integer_part, fraction_part) = (magnitude / unit, magnitude % unit);
+    let mut fraction = if fraction_part == 0 { String::new() } else { format!(".{fraction_part:0digits$}") };
     fraction.truncate(fraction.trim_end_matches('0').len());
-    let (hours, minutes, seconds) = (whole / 3600, whole / 60 % 60, whole % 60);
+    let (hours, minutes, seconds) = (integer_part / 3600, integer_part / 60 % 60, integer_part % 60);
     match () {
-        () if name != "s" || whole < 60 => format!("{sign}{whole}{fraction}{name}"),
+        () if unit_name != "s" || integer_part < 60 => format!("{sign}{integer_part}{fraction}{unit_name}"),
         () if hours == 0 => format!("{sign}{minutes}m{seconds}{fraction}s"),
         () => format!("{sign}{hours}h{minutes}m{seconds}{fraction}s"),
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_are_shown_and_rounded_as_in_go() {
+    fn formats_and_rounds_like_go() {
         let cases = [
             (0, "0s"),
             (1, "1ns"),
@@ -66,8 +66,8 @@ mod tests {
             (18_367_001_000_000, "5h6m7.001s"),
             (i64::MIN, "-2562047h47m16.854775808s"),
         ];
-        for (ns, shown) in cases {
-            assert_eq!(show(ns), shown);
+        for (ns, expected) in cases {
+            assert_eq!(format(ns), expected);
         }
         assert_eq!((round(15, 10), round(-15, 10), round(14, 10), truncate(-15, 10)), (20, -20, 10, -10));
         assert_eq!(round(i64::MAX, 10), i64::MAX);

@@ -2,7 +2,7 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::text::characters;
+use crate::text::to_str_lossy;
 
 /// The bytes that are percent-encoded in a query parameter. A space becomes `+` instead.
 const QUERY_ESCAPES: &AsciiSet =
@@ -20,18 +20,18 @@ pub(crate) fn is_printable(character: char) -> bool {
 }
 
 /// Returns whether `text` can be written as a raw string literal between backticks.
-pub(crate) fn may_be_raw(text: &str) -> bool {
+pub(crate) fn can_backquote(text: &str) -> bool {
     !text.contains(|c: char| c == '`' || c != '\t' && (c < ' ' || c == '\u{7f}' || c == '\u{feff}'))
 }
 
 /// Encloses `text` in `quote`, with Go's escapes. If `ascii_only` is set, non-ASCII characters are escaped
 /// too.
-pub fn quote(text: &[u8], quote: char, ascii: bool) -> String {
+pub fn quote(text: &[u8], quote: char, ascii_only: bool) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push(quote);
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {
-            escape(&mut out, character, quote, ascii);
+            push_escaped(&mut out, character, quote, ascii_only);
         }
         for byte in chunk.invalid() {
             out.push_str(&format!("\\x{byte:02x}"));
@@ -41,8 +41,8 @@ pub fn quote(text: &[u8], quote: char, ascii: bool) -> String {
     out
 }
 
-fn escape(out: &mut String, character: char, quote: char, ascii: bool) {
-    let simple = match character {
+fn push_escaped(out: &mut String, character: char, quote: char, ascii_only: bool) {
+    let escape_letter = match character {
         '\u{7}' => 'a',
         '\u{8}' => 'b',
         '\u{c}' => 'f',
@@ -52,7 +52,7 @@ fn escape(out: &mut String, character: char, quote: char, ascii: bool) {
         '\u{b}' => 'v',
         '\\' => '\\',
         _ if character == quote => quote,
-        _ if is_printable(character) && (!ascii || character.is_ascii()) => {
+        _ if is_printable(character) && (!ascii_only || character.is_ascii()) => {
             out.push(character);
             return;
         }
@@ -67,10 +67,10 @@ fn escape(out: &mut String, character: char, quote: char, ascii: bool) {
         }
     };
     out.push('\\');
-    out.push(simple);
+    out.push(escape_letter);
 }
 
-pub(crate) fn html(text: &[u8]) -> Vec<u8> {
+pub(crate) fn escape_html(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 16);
     for &byte in text {
         let escaped: &[u8] = match byte {
@@ -87,9 +87,9 @@ pub(crate) fn html(text: &[u8]) -> Vec<u8> {
     out
 }
 
-pub(crate) fn js(text: &[u8], escapes_delete: bool) -> Vec<u8> {
+pub(crate) fn escape_js(text: &[u8], escapes_delete: bool) -> Vec<u8> {
     let mut out = String::with_capacity(text.len() + 16);
-    for character in characters(text).chars() {
+    for character in to_str_lossy(text).chars() {
         match character {
             '\\' | '\'' | '"' => {
                 out.push('\\');
@@ -105,7 +105,7 @@ pub(crate) fn js(text: &[u8], escapes_delete: bool) -> Vec<u8> {
 }
 
 /// Escapes a query parameter, as Go's `url.QueryEscape` does.
-pub fn url(text: &[u8]) -> Vec<u8> {
+pub fn escape_query(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 16);
     for chunk in percent_encode(text, QUERY_ESCAPES) {
         out.extend(chunk.bytes().map(|byte| if byte == b' ' { b'+' } else { byte }));

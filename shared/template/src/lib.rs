@@ -37,8 +37,8 @@ pub mod text;
 pub mod time;
 pub mod value;
 
-pub use ast::Program;
+pub use ast::ParsedTemplate;
 pub use error::TemplateError;
 pub use exec::execute;
 pub use parse::parse;
-pub use prometheus::{Data, Sample, Template};
+pub use prometheus::{PrometheusTemplate, QuerySample, TemplateData};

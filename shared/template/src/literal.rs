@@ -4,17 +4,17 @@ use std::borrow::Cow;
 
 use crate::dialect::ErrorStyle;
 use crate::escape::quote;
-use crate::pattern::Pattern;
+use crate::pattern::CompiledPattern;
 
 #[derive(Debug)]
-pub(crate) enum Constant {
+pub(crate) enum Literal {
     Bool(bool),
     Int(i64),
     /// An integer that fits `uint64` but not `int`. Evaluating it fails.
     Overflow,
     Float(f64),
     Text(Box<[u8]>),
-    Regex(Pattern),
+    Regex(CompiledPattern),
 }
 
 /// The reason why a string is not a number.
@@ -27,40 +27,41 @@ pub enum NumberError {
 }
 
 /// Parses a number literal. It is an integer if it has neither a decimal point nor an exponent.
-pub(crate) fn number(text: &str, style: ErrorStyle) -> Result<Constant, String> {
-    let wide = integer(text);
-    if let Some(value) = wide.and_then(|value| i64::try_from(value).ok()) {
-        return Ok(Constant::Int(value));
+pub(crate) fn parse_number(text: &str, style: ErrorStyle) -> Result<Literal, String> {
+    let integer = parse_integer(text);
+    if let Some(value) = integer.and_then(|value| i64::try_from(value).ok()) {
+        return Ok(Literal::Int(value));
     }
-    if wide.is_some() && !style.is_loki() {
-        return Ok(Constant::Overflow);
+    if integer.is_some() && !style.is_loki() {
+        return Ok(Literal::Overflow);
     }
-    let written = quote(text.as_bytes(), '"', false);
+    let quoted = quote(text.as_bytes(), '"', false);
     if text.ends_with('i') {
-        return Err(format!("complex numbers are not supported: {written}"));
+        return Err(format!("complex numbers are not supported: {quoted}"));
     }
-    match float(text) {
-        Ok(_) if !text.contains(['.', 'e', 'E', 'p', 'P']) => Err(format!("integer overflow: {written}")),
-        Ok(value) => Ok(Constant::Float(value)),
-        Err(_) => Err(format!("illegal number syntax: {written}")),
+    match parse_float(text) {
+        Ok(_) if !text.contains(['.', 'e', 'E', 'p', 'P']) => Err(format!("integer overflow: {quoted}")),
+        Ok(value) => Ok(Literal::Float(value)),
+        Err(_) => Err(format!("illegal number syntax: {quoted}")),
     }
 }
 
 /// Removes digit separators. Returns `None` if an underscore is doubled, starts or ends `text`, or is next to
 /// a sign or decimal point.
-fn without_underscores(text: &str) -> Option<Cow<'_, str>> {
+fn strip_underscores(text: &str) -> Option<Cow<'_, str>> {
     if !text.contains('_') {
         return Some(text.into());
     }
     let misplaced = text.ends_with('_') || text.starts_with('_') || text.contains("__");
-    let beside = |side: char| matches!(side, '.' | '+' | '-');
-    let beside_sign = text.split('_').any(|part| part.starts_with(beside) || part.ends_with(beside));
-    (!misplaced && !beside_sign).then(|| text.replace('_', "").into())
+    let is_sign_or_point = |character: char| matches!(character, '.' | '+' | '-');
+    let touches_sign_or_point =
+        text.split('_').any(|part| part.starts_with(is_sign_or_point) || part.ends_with(is_sign_or_point));
+    (!misplaced && !touches_sign_or_point).then(|| text.replace('_', "").into())
 }
 
 /// Parses an integer that fits `i64` or `u64`. A prefix selects the base: `010` is 8.
-pub fn integer(text: &str) -> Option<i128> {
-    let text = without_underscores(text)?;
+pub fn parse_integer(text: &str) -> Option<i128> {
+    let text = strip_underscores(text)?;
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -82,13 +83,13 @@ pub fn integer(text: &str) -> Option<i128> {
 }
 
 /// Parses a float, including `0x1p-2`, `inf` and `nan`.
-pub fn float(text: &str) -> Result<f64, NumberError> {
-    let text = without_underscores(text).ok_or(NumberError::Syntax)?;
+pub fn parse_float(text: &str) -> Result<f64, NumberError> {
+    let text = strip_underscores(text).ok_or(NumberError::Syntax)?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
     let is_number = unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     let value = match unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X")) {
         Some(digits) => {
-            let value = hex_float(digits).ok_or(NumberError::Syntax)?;
+            let value = parse_hex_float(digits).ok_or(NumberError::Syntax)?;
             if text.starts_with('-') { -value } else { value }
         }
         None => text.parse().map_err(|_| NumberError::Syntax)?,
@@ -99,26 +100,26 @@ pub fn float(text: &str) -> Result<f64, NumberError> {
     if is_number && !value.is_finite() { Err(NumberError::Range) } else { Ok(value) }
 }
 
-fn hex_float(digits: &str) -> Option<f64> {
+fn parse_hex_float(digits: &str) -> Option<f64> {
     let (digits, exponent) = digits.split_once(['p', 'P'])?;
-    let (whole, part) = digits.split_once('.').unwrap_or((digits, ""));
-    let mantissa = u64::from_str_radix(&format!("{whole}{part}"), 16).ok()?;
+    let (integer_part, fraction_part) = digits.split_once('.').unwrap_or((digits, ""));
+    let mantissa = u64::from_str_radix(&format!("{integer_part}{fraction_part}"), 16).ok()?;
     let exponent: i32 = exponent.parse().ok()?;
-    let shift = exponent.checked_sub(i32::try_from(part.len() * 4).ok()?)?;
+    let shift = exponent.checked_sub(i32::try_from(fraction_part.len() * 4).ok()?)?;
     Some(mantissa as f64 * 2f64.powi(shift))
 }
 
 /// Returns the bytes of a quoted or raw string literal. `source` includes the quotes.
-pub(crate) fn text(written: &str) -> Result<Vec<u8>, String> {
-    let inner = &written[1..written.len() - 1];
-    if written.starts_with('`') {
+pub(crate) fn parse_string(source: &str) -> Result<Vec<u8>, String> {
+    let inner = &source[1..source.len() - 1];
+    if source.starts_with('`') {
         return Ok(inner.bytes().filter(|&byte| byte != b'\r').collect());
     }
     let mut out = Vec::with_capacity(inner.len());
     let mut rest = inner;
-    while let Some(at) = rest.find('\\') {
-        out.extend_from_slice(&rest.as_bytes()[..at]);
-        let (value, is_byte, after) = escape(&rest[at + 1..], '"').ok_or("invalid syntax")?;
+    while let Some(offset) = rest.find('\\') {
+        out.extend_from_slice(&rest.as_bytes()[..offset]);
+        let (value, is_byte, after) = parse_escape(&rest[offset + 1..], '"').ok_or("invalid syntax")?;
         match (u8::try_from(value), char::from_u32(value)) {
             (Ok(byte), _) if is_byte => out.push(byte),
             (_, Some(character)) => {
@@ -133,11 +134,11 @@ pub(crate) fn text(written: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Parses a character literal, which evaluates to its code point.
-pub(crate) fn character(written: &str) -> Result<Constant, String> {
-    let inner = &written[1..written.len() - 1];
+pub(crate) fn parse_char(source: &str) -> Result<Literal, String> {
+    let inner = &source[1..source.len() - 1];
     let (value, rest) = match inner.strip_prefix('\\') {
         Some(escaped) => {
-            let (value, _, rest) = escape(escaped, '\'').ok_or("invalid syntax")?;
+            let (value, _, rest) = parse_escape(escaped, '\'').ok_or("invalid syntax")?;
             (value, rest)
         }
         None => {
@@ -146,15 +147,15 @@ pub(crate) fn character(written: &str) -> Result<Constant, String> {
         }
     };
     if rest.is_empty() {
-        Ok(Constant::Int(value.into()))
+        Ok(Literal::Int(value.into()))
     } else {
-        Err(format!("malformed character constant: {written}"))
+        Err(format!("malformed character constant: {source}"))
     }
 }
 
 /// Parses the escape sequence after a backslash. Returns its value, whether the value is a byte instead of a
 /// code point, and the remaining text.
-fn escape(text: &str, quote: char) -> Option<(u32, bool, &str)> {
+fn parse_escape(text: &str, quote: char) -> Option<(u32, bool, &str)> {
     let first = text.chars().next()?;
     let (skipped, digits, base) = match first {
         'a' => return Some((7, true, &text[1..])),
@@ -173,11 +174,11 @@ fn escape(text: &str, quote: char) -> Option<(u32, bool, &str)> {
         _ => return None,
     };
     let end = skipped + digits;
-    let written = text.get(skipped..end).filter(|digits| !digits.starts_with('+'))?;
-    let value = u32::from_str_radix(written, base).ok()?;
+    let digit_text = text.get(skipped..end).filter(|digits| !digits.starts_with('+'))?;
+    let value = u32::from_str_radix(digit_text, base).ok()?;
     let is_byte = !matches!(first, 'u' | 'U');
-    let is_known = if is_byte { value < 256 } else { char::from_u32(value).is_some() };
-    is_known.then(|| (value, is_byte, &text[end..]))
+    let is_valid = if is_byte { value < 256 } else { char::from_u32(value).is_some() };
+    is_valid.then(|| (value, is_byte, &text[end..]))
 }
 
 #[cfg(test)]
@@ -185,25 +186,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_those_of_go() {
-        assert_eq!(text(r#""a\tb\\\"\x41\101\u00e9\U0001F600""#).as_deref(), Ok("a\tb\\\"AAé😀".as_bytes()));
-        assert_eq!(text(r#""\xff""#).as_deref(), Ok(&[0xff][..]));
-        assert_eq!(text("`a\\n\r`").as_deref(), Ok(&b"a\\n"[..]));
-        for wrong in [r#""\'""#, r#""\q""#, r#""\x4""#, r#""\400""#, r#""\ud800""#] {
-            assert_eq!(text(wrong), Err("invalid syntax".into()), "{wrong}");
+    fn parses_go_escapes() {
+        assert_eq!(
+            parse_string(r#""a\tb\\\"\x41\101\u00e9\U0001F600""#).as_deref(),
+            Ok("a\tb\\\"AAé😀".as_bytes())
+        );
+        assert_eq!(parse_string(r#""\xff""#).as_deref(), Ok(&[0xff][..]));
+        assert_eq!(parse_string("`a\\n\r`").as_deref(), Ok(&b"a\\n"[..]));
+        for invalid in [r#""\'""#, r#""\q""#, r#""\x4""#, r#""\400""#, r#""\ud800""#] {
+            assert_eq!(parse_string(invalid), Err("invalid syntax".into()), "{invalid}");
         }
     }
 
     #[test]
-    fn texts_are_read_as_floats() {
-        assert_eq!(float("0x1p4"), Ok(16.0));
-        assert_eq!(float("1_000.5"), Ok(1000.5));
-        assert_eq!(float("-Inf"), Ok(f64::NEG_INFINITY));
-        for (wrong, reason) in
+    fn parses_go_floats() {
+        assert_eq!(parse_float("0x1p4"), Ok(16.0));
+        assert_eq!(parse_float("1_000.5"), Ok(1000.5));
+        assert_eq!(parse_float("-Inf"), Ok(f64::NEG_INFINITY));
+        for (invalid, reason) in
             [("1e400", NumberError::Range), ("+nan", NumberError::Syntax), ("0x10", NumberError::Syntax)]
         {
-            assert_eq!(float(wrong), Err(reason), "{wrong}");
+            assert_eq!(parse_float(invalid), Err(reason), "{invalid}");
         }
-        assert!([" 1", "", "1__0", "1e"].iter().all(|wrong| float(wrong) == Err(NumberError::Syntax)));
+        assert!(
+            [" 1", "", "1__0", "1e"].iter().all(|invalid| parse_float(invalid) == Err(NumberError::Syntax))
+        );
     }
 }

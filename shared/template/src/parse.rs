@@ -6,13 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::ast::{Branch, Call, Command, List, Node, Pipe, Program, Term, Word};
+use crate::ast::{
+    ControlBlock, NodeList, Operand, OperandKind, ParsedTemplate, Pipeline, PipelineCommand, TemplateCall,
+    TemplateNode,
+};
 use crate::builtin::find_function;
 use crate::dialect::Dialect;
 use crate::error::TemplateError;
 use crate::escape::quote;
-use crate::lex::{Kind, Token, lex};
-use crate::literal::{self, Constant};
+use crate::lex::{Token, TokenKind, lex};
+use crate::literal::{self, Literal};
 
 /// The maximum nesting depth of blocks and parentheses.
 const MAX_NESTING: usize = 50;
@@ -21,47 +24,47 @@ const MAX_NESTING: usize = 50;
 ///
 /// # Errors
 /// [`TemplateError`] if the syntax is invalid or a function does not exist.
-pub fn parse<D: Dialect>(name: &str, text: &str) -> Result<Program<D>, TemplateError> {
-    let (tokens, broken) = lex(text, D::ERROR_STYLE);
-    let mut parser: Parser<'_, D> = Parser {
+pub fn parse<D: Dialect>(name: &str, text: &str) -> Result<ParsedTemplate<D>, TemplateError> {
+    let (tokens, lex_error) = lex(text, D::ERROR_STYLE);
+    let mut parser: TemplateParser<'_, D> = TemplateParser {
         name,
         text,
         tokens: &tokens,
         next: 0,
         furthest: 0,
-        broken,
-        action: None,
+        lex_error,
+        action_offset: None,
         variables: vec!["$".into()],
-        loops: 0,
-        nesting: 0,
+        loop_depth: 0,
+        nesting_depth: 0,
         templates: BTreeMap::new(),
     };
-    let (main, _) = parser.list(true)?;
+    let (main, _) = parser.parse_list(true)?;
     parser.define(name, main)?;
-    Ok(Program { name: name.into(), text: text.into(), templates: parser.templates })
+    Ok(ParsedTemplate { name: name.into(), source: text.into(), templates: parser.templates })
 }
 
 /// The token or action that ends a node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListTerminator {
-    Text,
+    Eof,
     End,
     Else,
 }
 
 impl ListTerminator {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         if self == Self::Else { "{{else}}" } else { "{{end}}" }
     }
 }
 
 /// The result of parsing the tokens between `{{` and `}}`.
-enum Action<D: Dialect> {
-    Node(Node<D>),
+enum ParsedAction<D: Dialect> {
+    Node(TemplateNode<D>),
     Terminator(ListTerminator),
 }
 
-struct Parser<'t, D: Dialect> {
+struct TemplateParser<'t, D: Dialect> {
     name: &'t str,
     text: &'t str,
     tokens: &'t [Token<'t>],
@@ -69,26 +72,26 @@ struct Parser<'t, D: Dialect> {
     /// The index of the furthest token that the parser has peeked at.
     furthest: usize,
     /// The lexer's error message, if the last token is an error.
-    broken: String,
+    lex_error: String,
     /// The byte offset of the action that is being parsed.
-    action: Option<usize>,
+    action_offset: Option<usize>,
     /// The variables in scope.
     variables: Vec<Box<str>>,
-    loops: usize,
-    nesting: usize,
-    templates: BTreeMap<Box<str>, List<D>>,
+    loop_depth: usize,
+    nesting_depth: usize,
+    templates: BTreeMap<Box<str>, NodeList<D>>,
 }
 
 type ParseResult<T> = Result<T, TemplateError>;
 
-impl<'t, D: Dialect> Parser<'t, D> {
-    fn line(&self, at: usize) -> usize {
-        1 + self.text.as_bytes()[..at].iter().filter(|&&byte| byte == b'\n').count()
+impl<'t, D: Dialect> TemplateParser<'t, D> {
+    fn line_at(&self, offset: usize) -> usize {
+        1 + self.text.as_bytes()[..offset].iter().filter(|&&byte| byte == b'\n').count()
     }
 
     fn error(&self, message: &str) -> TemplateError {
         let index = if D::ERROR_STYLE.is_loki() { self.next.saturating_sub(1) } else { self.furthest };
-        let line = self.line(self.tokens[index].at);
+        let line = self.line_at(self.tokens[index].offset);
         TemplateError(format!("template: {}:{line}: {message}", self.name))
     }
 
@@ -105,59 +108,62 @@ impl<'t, D: Dialect> Parser<'t, D> {
         token
     }
 
-    fn peek_word(&mut self) -> Token<'t> {
-        while self.peek().kind == Kind::Space {
+    fn peek_non_space(&mut self) -> Token<'t> {
+        while self.peek().kind == TokenKind::Space {
             self.next += 1;
         }
         self.peek()
     }
 
-    fn take_word(&mut self) -> Token<'t> {
-        self.peek_word();
+    fn take_non_space(&mut self) -> Token<'t> {
+        self.peek_non_space();
         self.take()
     }
 
     /// Consumes the next non-space token if it is `keyword`, and returns whether it did.
-    fn take_keyword(&mut self, word: &str) -> bool {
-        let token = self.peek_word();
-        let is_it = token.kind == Kind::Keyword && token.text == word;
-        if is_it {
+    fn take_keyword(&mut self, keyword: &str) -> bool {
+        let token = self.peek_non_space();
+        let is_match = token.kind == TokenKind::Keyword && token.text == keyword;
+        if is_match {
             self.take();
         }
-        is_it
+        is_match
     }
 
     fn unexpected(&self, token: Token<'_>, context: &str) -> TemplateError {
-        let written = match token.kind {
-            Kind::Broken => return self.broken_off(token),
-            Kind::End => "EOF".into(),
-            Kind::Keyword | Kind::Dot => format!("<{}>", token.text),
+        let description = match token.kind {
+            TokenKind::Error => return self.lexical_error(token),
+            TokenKind::Eof => "EOF".into(),
+            TokenKind::Keyword | TokenKind::Dot => format!("<{}>", token.text),
             _ if token.text.len() > 10 => {
-                let begin: String = token.text.chars().take(10).collect();
-                format!("{}...", quote(begin.as_bytes(), '"', false))
+                let prefix: String = token.text.chars().take(10).collect();
+                format!("{}...", quote(prefix.as_bytes(), '"', false))
             }
             _ => quote(token.text.as_bytes(), '"', false),
         };
-        self.error(&format!("unexpected {written} in {context}"))
+        self.error(&format!("unexpected {description} in {context}"))
     }
 
-    fn broken_off(&self, token: Token<'_>) -> TemplateError {
-        let begin = self.action.map(|at| self.line(at)).filter(|&line| line != self.line(token.at));
-        let reason = &self.broken;
-        let Some(line) = begin.filter(|_| !D::ERROR_STYLE.is_loki()) else { return self.error(reason) };
-        let place = if reason.ends_with(" action") { "started at" } else { "in action started at" };
-        self.error(&format!("{reason} {place} {}:{line}", self.name))
+    fn lexical_error(&self, token: Token<'_>) -> TemplateError {
+        let start_line = self
+            .action_offset
+            .map(|offset| self.line_at(offset))
+            .filter(|&line| line != self.line_at(token.offset));
+        let reason = &self.lex_error;
+        let Some(line) = start_line.filter(|_| !D::ERROR_STYLE.is_loki()) else { return self.error(reason) };
+        let connector = if reason.ends_with(" action") { "started at" } else { "in action started at" };
+        self.error(&format!("{reason} {connector} {}:{line}", self.name))
     }
 
-    fn expect(&mut self, kind: Kind, context: &str) -> ParseResult<Token<'t>> {
-        let token = self.take_word();
+    fn expect(&mut self, kind: TokenKind, context: &str) -> ParseResult<Token<'t>> {
+        let token = self.take_non_space();
         if token.kind == kind { Ok(token) } else { Err(self.unexpected(token, context)) }
     }
 
     /// Enters a block or parenthesis. `construct` names it in the error.
-    fn nest(&mut self, construct: &str) -> ParseResult<()> {
-        self.nesting += 1;
-        if self.nesting <= MAX_NESTING {
+    fn enter_nested(&mut self, construct: &str) -> ParseResult<()> {
+        self.nesting_depth += 1;
+        if self.nesting_depth <= MAX_NESTING {
             Ok(())
         } else if D::ERROR_STYLE.is_loki() {
             Err(self.error(&format!("{construct} are nested too deeply")))
@@ -168,16 +174,16 @@ impl<'t, D: Dialect> Parser<'t, D> {
 
     /// Adds a named template. Redefining a name is an error unless one of the two definitions is only
     /// whitespace.
-    fn define(&mut self, name: &str, list: List<D>) -> ParseResult<()> {
-        let is_empty = |list: &List<D>| {
-            list.iter().all(|node| matches!(node, Node::Text(text) if text.trim().is_empty()))
+    fn define(&mut self, name: &str, list: NodeList<D>) -> ParseResult<()> {
+        let is_empty = |list: &NodeList<D>| {
+            list.iter().all(|node| matches!(node, TemplateNode::Text(text) if text.trim().is_empty()))
         };
         match self.templates.get(name) {
-            Some(known) if !is_empty(known) && !is_empty(&list) => {
+            Some(existing) if !is_empty(existing) && !is_empty(&list) => {
                 let name = quote(name.as_bytes(), '"', false);
                 Err(self.error(&format!("template: multiple definition of template {name}")))
             }
-            Some(known) if !is_empty(known) => Ok(()),
+            Some(existing) if !is_empty(existing) => Ok(()),
             _ => {
                 self.templates.insert(name.into(), list);
                 Ok(())
@@ -187,40 +193,42 @@ impl<'t, D: Dialect> Parser<'t, D> {
 
     /// Parses nodes up to `end`, `else` or the end of the input. Only the top-level list may contain
     /// `define`.
-    fn list(&mut self, outermost: bool) -> ParseResult<(List<D>, ListTerminator)> {
-        self.nest("blocks")?;
+    fn parse_list(&mut self, is_top_level: bool) -> ParseResult<(NodeList<D>, ListTerminator)> {
+        self.enter_nested("blocks")?;
         let mut list = Vec::new();
-        let ending = loop {
-            let token = self.take_word();
+        let terminator = loop {
+            let token = self.take_non_space();
             match token.kind {
-                Kind::Text => list.push(Node::Text(token.text.into())),
-                Kind::Open if outermost && self.take_keyword("define") => self.definition()?,
-                Kind::Open => {
-                    self.action = Some(token.at);
-                    let action = self.action()?;
-                    self.action = None;
+                TokenKind::Text => list.push(TemplateNode::Text(token.text.into())),
+                TokenKind::LeftDelimiter if is_top_level && self.take_keyword("define") => {
+                    self.parse_definition()?
+                }
+                TokenKind::LeftDelimiter => {
+                    self.action_offset = Some(token.offset);
+                    let action = self.parse_action()?;
+                    self.action_offset = None;
                     match action {
-                        Action::Node(node) => list.push(node),
-                        Action::Terminator(ending) if outermost => {
-                            return Err(self.error(&format!("unexpected {}", ending.word())));
+                        ParsedAction::Node(node) => list.push(node),
+                        ParsedAction::Terminator(terminator) if is_top_level => {
+                            return Err(self.error(&format!("unexpected {}", terminator.as_str())));
                         }
-                        Action::Terminator(ending) => break ending,
+                        ParsedAction::Terminator(terminator) => break terminator,
                     }
                 }
-                Kind::End if outermost => break ListTerminator::Text,
-                Kind::End => return Err(self.error("unexpected EOF")),
+                TokenKind::Eof if is_top_level => break ListTerminator::Eof,
+                TokenKind::Eof => return Err(self.error("unexpected EOF")),
                 _ => return Err(self.unexpected(token, "input")),
             }
         };
-        self.nesting -= 1;
-        Ok((list, ending))
+        self.nesting_depth -= 1;
+        Ok((list, terminator))
     }
 
-    fn template_name(&mut self, context: &str) -> ParseResult<Box<str>> {
-        let token = self.take_word();
+    fn parse_template_name(&mut self, context: &str) -> ParseResult<Box<str>> {
+        let token = self.take_non_space();
         match token.kind {
-            Kind::Quoted | Kind::Raw => {
-                let name = literal::text(token.text).map_err(|reason| self.error(&reason))?;
+            TokenKind::QuotedString | TokenKind::RawString => {
+                let name = literal::parse_string(token.text).map_err(|reason| self.error(&reason))?;
                 Ok(String::from_utf8_lossy(&name).into())
             }
             _ => Err(self.unexpected(token, context)),
@@ -228,141 +236,147 @@ impl<'t, D: Dialect> Parser<'t, D> {
     }
 
     /// Parses the body of `define` or `block`, which has a new scope that contains only `$`.
-    fn body(&mut self, context: &str) -> ParseResult<List<D>> {
+    fn parse_template_body(&mut self, context: &str) -> ParseResult<NodeList<D>> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".into()]);
-        let loops = std::mem::take(&mut self.loops);
-        let action = self.action.take();
-        let (list, ending) = self.list(false)?;
-        if ending != ListTerminator::End {
-            return Err(self.error(&format!("unexpected {} in {context}", ending.word())));
+        let loop_depth = std::mem::take(&mut self.loop_depth);
+        let action_offset = self.action_offset.take();
+        let (list, terminator) = self.parse_list(false)?;
+        if terminator != ListTerminator::End {
+            return Err(self.error(&format!("unexpected {} in {context}", terminator.as_str())));
         }
         self.variables = variables;
-        self.loops = loops;
-        self.action = action;
+        self.loop_depth = loop_depth;
+        self.action_offset = action_offset;
         Ok(list)
     }
 
-    fn definition(&mut self) -> ParseResult<()> {
-        let name = self.template_name("define clause")?;
-        self.expect(Kind::Close, "define clause")?;
-        let list = self.body("define clause")?;
+    fn parse_definition(&mut self) -> ParseResult<()> {
+        let name = self.parse_template_name("define clause")?;
+        self.expect(TokenKind::RightDelimiter, "define clause")?;
+        let list = self.parse_template_body("define clause")?;
         self.define(&name, list)
     }
 
-    fn action(&mut self) -> ParseResult<Action<D>> {
-        let token = self.peek_word();
-        let word = if token.kind == Kind::Keyword { token.text } else { "" };
-        if matches!(word, "" | "nil" | "define") {
-            return Ok(Action::Node(Node::Action(self.pipe("command", Kind::Close)?)));
+    fn parse_action(&mut self) -> ParseResult<ParsedAction<D>> {
+        let token = self.peek_non_space();
+        let keyword = if token.kind == TokenKind::Keyword { token.text } else { "" };
+        if matches!(keyword, "" | "nil" | "define") {
+            return Ok(ParsedAction::Node(TemplateNode::Action(
+                self.parse_pipeline("command", TokenKind::RightDelimiter)?,
+            )));
         }
         self.take();
-        Ok(Action::Node(match word {
-            "if" => Node::If(self.branch(word)?),
-            "with" => Node::With(self.branch(word)?),
-            "range" => Node::Range(self.branch(word)?),
+        Ok(ParsedAction::Node(match keyword {
+            "if" => TemplateNode::If(self.parse_control_block(keyword)?),
+            "with" => TemplateNode::With(self.parse_control_block(keyword)?),
+            "range" => TemplateNode::Range(self.parse_control_block(keyword)?),
             "end" => {
-                self.expect(Kind::Close, "end")?;
-                return Ok(Action::Terminator(ListTerminator::End));
+                self.expect(TokenKind::RightDelimiter, "end")?;
+                return Ok(ParsedAction::Terminator(ListTerminator::End));
             }
             "else" => {
                 // In `else if` and `else with`, `parse_control_block` consumes the second keyword, because it
                 // depends on the enclosing block.
-                let next = self.peek_word();
-                if next.kind != Kind::Keyword || !matches!(next.text, "if" | "with") {
-                    self.expect(Kind::Close, "else")?;
+                let next = self.peek_non_space();
+                if next.kind != TokenKind::Keyword || !matches!(next.text, "if" | "with") {
+                    self.expect(TokenKind::RightDelimiter, "else")?;
                 }
-                return Ok(Action::Terminator(ListTerminator::Else));
+                return Ok(ParsedAction::Terminator(ListTerminator::Else));
             }
             "break" | "continue" => {
-                let written = format!("{{{{{word}}}}}");
-                self.expect(Kind::Close, &written)?;
-                if self.loops == 0 {
-                    return Err(self.error(&format!("{written} outside {{{{range}}}}")));
+                let action_text = format!("{{{{{keyword}}}}}");
+                self.expect(TokenKind::RightDelimiter, &action_text)?;
+                if self.loop_depth == 0 {
+                    return Err(self.error(&format!("{action_text} outside {{{{range}}}}")));
                 }
-                if word == "break" { Node::Break } else { Node::Continue }
+                if keyword == "break" { TemplateNode::Break } else { TemplateNode::Continue }
             }
             "template" => {
-                let at = self.peek_word().at;
-                let name = self.template_name("template clause")?;
-                let with = if self.peek_word().kind == Kind::Close {
+                let offset = self.peek_non_space().offset;
+                let name = self.parse_template_name("template clause")?;
+                let argument = if self.peek_non_space().kind == TokenKind::RightDelimiter {
                     self.take();
                     None
                 } else {
-                    Some(self.pipe("template clause", Kind::Close)?)
+                    Some(self.parse_pipeline("template clause", TokenKind::RightDelimiter)?)
                 };
-                Node::Call(Call { at, name, with })
+                TemplateNode::TemplateCall(TemplateCall { offset, name, argument })
             }
             _ => {
-                let at = self.peek_word().at;
-                let name = self.template_name("block clause")?;
-                let with = Some(self.pipe("block clause", Kind::Close)?);
-                let list = self.body("block clause")?;
+                let offset = self.peek_non_space().offset;
+                let name = self.parse_template_name("block clause")?;
+                let argument = Some(self.parse_pipeline("block clause", TokenKind::RightDelimiter)?);
+                let list = self.parse_template_body("block clause")?;
                 self.define(&name, list)?;
-                Node::Call(Call { at, name, with })
+                TemplateNode::TemplateCall(TemplateCall { offset, name, argument })
             }
         }))
     }
 
     /// Parses an `if`, `with` or `range` block, from after the keyword through its `end`.
-    fn branch(&mut self, word: &str) -> ParseResult<Branch<D>> {
-        let (seen, nesting) = (self.variables.len(), self.nesting);
-        let is_loop = word == "range";
-        let mut branch = Branch { arms: Vec::new(), otherwise: Vec::new() };
+    fn parse_control_block(&mut self, keyword: &str) -> ParseResult<ControlBlock<D>> {
+        let (scope, nesting_depth) = (self.variables.len(), self.nesting_depth);
+        let is_loop = keyword == "range";
+        let mut branch = ControlBlock { arms: Vec::new(), else_body: Vec::new() };
         loop {
-            let pipe = self.pipe(word, Kind::Close)?;
-            self.loops += usize::from(is_loop);
-            let (list, ending) = self.list(false)?;
-            self.loops -= usize::from(is_loop);
+            let pipe = self.parse_pipeline(keyword, TokenKind::RightDelimiter)?;
+            self.loop_depth += usize::from(is_loop);
+            let (list, terminator) = self.parse_list(false)?;
+            self.loop_depth -= usize::from(is_loop);
             branch.arms.push((pipe, list));
-            if ending == ListTerminator::End {
+            if terminator == ListTerminator::End {
                 break;
             }
             let next = self.peek();
-            if !is_loop && next.kind == Kind::Keyword && next.text == word {
+            if !is_loop && next.kind == TokenKind::Keyword && next.text == keyword {
                 self.take();
                 if D::NESTS_ELSE_IF {
-                    self.nest("blocks")?;
+                    self.enter_nested("blocks")?;
                 }
                 continue;
             }
-            if D::ERROR_STYLE.is_loki() && next.kind == Kind::Keyword && next.text == "with" {
+            if D::ERROR_STYLE.is_loki() && next.kind == TokenKind::Keyword && next.text == "with" {
                 return Err(self.unexpected(next, "else"));
             }
-            let (otherwise, ending) = self.list(false)?;
-            if ending != ListTerminator::End {
-                return Err(self.error(&format!("expected end; found {}", ending.word())));
+            let (else_body, terminator) = self.parse_list(false)?;
+            if terminator != ListTerminator::End {
+                return Err(self.error(&format!("expected end; found {}", terminator.as_str())));
             }
-            branch.otherwise = otherwise;
+            branch.else_body = else_body;
             break;
         }
-        self.variables.truncate(seen);
-        self.nesting = nesting;
+        self.variables.truncate(scope);
+        self.nesting_depth = nesting_depth;
         Ok(branch)
     }
 
-    fn pipe(&mut self, context: &str, end: Kind) -> ParseResult<Pipe<D>> {
-        let mut pipe: Pipe<D> =
-            Pipe { at: self.peek_word().at, variables: Vec::new(), assigns: false, commands: Vec::new() };
-        self.declarations(&mut pipe, context)?;
+    fn parse_pipeline(&mut self, context: &str, end: TokenKind) -> ParseResult<Pipeline<D>> {
+        let mut pipe: Pipeline<D> = Pipeline {
+            offset: self.peek_non_space().offset,
+            variables: Vec::new(),
+            is_assignment: false,
+            commands: Vec::new(),
+        };
+        self.parse_declarations(&mut pipe, context)?;
         loop {
-            let token = self.peek_word();
+            let token = self.peek_non_space();
             match token.kind {
                 kind if kind == end => {
                     self.take();
                     break;
                 }
-                Kind::Keyword if token.text != "nil" => return Err(self.unexpected(token, context)),
-                Kind::Bool
-                | Kind::Char
-                | Kind::Dot
-                | Kind::Field
-                | Kind::Identifier
-                | Kind::Keyword
-                | Kind::Number
-                | Kind::OpenParen
-                | Kind::Quoted
-                | Kind::Raw
-                | Kind::Variable => pipe.commands.push(self.command()?),
+                TokenKind::Keyword if token.text != "nil" => return Err(self.unexpected(token, context)),
+                TokenKind::Bool
+                | TokenKind::Char
+                | TokenKind::Dot
+                | TokenKind::Field
+                | TokenKind::Identifier
+                | TokenKind::Keyword
+                | TokenKind::Number
+                | TokenKind::OpenParen
+                | TokenKind::QuotedString
+                | TokenKind::RawString
+                | TokenKind::Variable => pipe.commands.push(self.parse_command()?),
                 _ => return Err(self.unexpected(token, context)),
             }
         }
@@ -370,7 +384,8 @@ impl<'t, D: Dialect> Parser<'t, D> {
             return Err(self.error(&format!("missing value for {context}")));
         }
         for (index, command) in pipe.commands.iter().enumerate().skip(1) {
-            if let Term::Constant(..) | Term::Dot | Term::Nil = command.words[0].term {
+            if let OperandKind::Constant(..) | OperandKind::Dot | OperandKind::Nil = command.operands[0].kind
+            {
                 return Err(self.error(&format!("non executable command in pipeline stage {}", index + 1)));
             }
         }
@@ -378,121 +393,126 @@ impl<'t, D: Dialect> Parser<'t, D> {
     }
 
     /// Parses an optional `$x :=` or `$x =`. `range` also accepts `$i, $x :=`.
-    fn declarations(&mut self, pipe: &mut Pipe<D>, context: &str) -> ParseResult<()> {
-        while self.peek_word().kind == Kind::Variable {
-            let begin = self.next;
+    fn parse_declarations(&mut self, pipe: &mut Pipeline<D>, context: &str) -> ParseResult<()> {
+        while self.peek_non_space().kind == TokenKind::Variable {
+            let start = self.next;
             let variable = self.take();
-            let next = self.peek_word();
-            let is_listed = next.kind == Kind::Mark && next.text == ",";
-            if !is_listed && !matches!(next.kind, Kind::Declare | Kind::Assign) {
-                self.next = begin;
+            let next = self.peek_non_space();
+            let has_comma = next.kind == TokenKind::Punctuation && next.text == ",";
+            if !has_comma && !matches!(next.kind, TokenKind::Declare | TokenKind::Assign) {
+                self.next = start;
                 return Ok(());
             }
             self.take();
             pipe.variables.push(variable.text.into());
             self.variables.push(variable.text.into());
-            if !is_listed {
-                pipe.assigns = next.kind == Kind::Assign;
+            if !has_comma {
+                pipe.is_assignment = next.kind == TokenKind::Assign;
                 return Ok(());
             }
             if context != "range" || pipe.variables.len() > 1 {
                 return Err(self.error(&format!("too many declarations in {context}")));
             }
-            if !matches!(self.peek_word().kind, Kind::Variable | Kind::Close | Kind::CloseParen) {
+            if !matches!(
+                self.peek_non_space().kind,
+                TokenKind::Variable | TokenKind::RightDelimiter | TokenKind::CloseParen
+            ) {
                 return Err(self.error("range can only initialize variables"));
             }
         }
         Ok(())
     }
 
-    fn command(&mut self) -> ParseResult<Command<D>> {
-        let at = self.peek_word().at;
-        let mut words: Vec<Word<D>> = Vec::new();
+    fn parse_command(&mut self) -> ParseResult<PipelineCommand<D>> {
+        let offset = self.peek_non_space().offset;
+        let mut operands: Vec<Operand<D>> = Vec::new();
         loop {
-            self.peek_word();
-            words.extend(self.operand()?);
+            self.peek_non_space();
+            operands.extend(self.parse_operand()?);
             let token = self.peek();
             match token.kind {
-                Kind::Space => {}
-                Kind::Close | Kind::CloseParen => break,
-                Kind::Bar => {
+                TokenKind::Space => {}
+                TokenKind::RightDelimiter | TokenKind::CloseParen => break,
+                TokenKind::Pipe => {
                     self.take();
                     break;
                 }
                 _ => return Err(self.unexpected(token, "operand")),
             }
         }
-        if words.is_empty() {
+        if operands.is_empty() {
             return Err(self.error("empty command"));
         }
-        Ok(Command::new(at, words))
+        Ok(PipelineCommand::new(offset, operands))
     }
 
     /// Parses a term and the field accesses that follow it.
-    fn operand(&mut self) -> ParseResult<Option<Word<D>>> {
-        let Some(mut word) = self.term()? else { return Ok(None) };
-        if self.peek().kind != Kind::Field {
-            return Ok(Some(word));
+    fn parse_operand(&mut self) -> ParseResult<Option<Operand<D>>> {
+        let Some(mut operand) = self.parse_term()? else { return Ok(None) };
+        if self.peek().kind != TokenKind::Field {
+            return Ok(Some(operand));
         }
-        let at = self.peek().at;
+        let offset = self.peek().offset;
         let mut names = Vec::new();
-        while self.peek().kind == Kind::Field {
+        while self.peek().kind == TokenKind::Field {
             names.push(self.take().text[1..].into());
         }
-        match &mut word.term {
-            Term::Field(known) | Term::Variable(_, known) => {
-                known.append(&mut names);
-                word.at = at;
+        match &mut operand.kind {
+            OperandKind::Field(existing) | OperandKind::Variable(_, existing) => {
+                existing.append(&mut names);
+                operand.offset = offset;
             }
-            Term::Dot | Term::Nil | Term::Constant(..) => {
-                let term = quote(word.to_string().as_bytes(), '"', false);
+            OperandKind::Dot | OperandKind::Nil | OperandKind::Constant(..) => {
+                let term = quote(operand.to_string().as_bytes(), '"', false);
                 return Err(self.error(&format!("unexpected . after term {term}")));
             }
-            _ => word = Word { at, term: Term::Chain(Box::new(word), names) },
+            _ => operand = Operand { offset, kind: OperandKind::Chain(Box::new(operand), names) },
         }
-        Ok(Some(word))
+        Ok(Some(operand))
     }
 
-    fn term(&mut self) -> ParseResult<Option<Word<D>>> {
+    fn parse_term(&mut self) -> ParseResult<Option<Operand<D>>> {
         let token = self.peek();
-        let constant = |value| Term::<D>::Constant(value, token.text.into());
+        let constant = |value| OperandKind::<D>::Constant(value, token.text.into());
         let term = match token.kind {
-            Kind::Dot => Term::Dot,
-            Kind::Keyword if token.text == "nil" => Term::Nil,
-            Kind::Bool => constant(Constant::Bool(token.text == "true")),
-            Kind::Field => Term::Field(vec![token.text[1..].into()]),
-            Kind::Number => {
-                constant(literal::number(token.text, D::ERROR_STYLE).map_err(|reason| self.error(&reason))?)
+            TokenKind::Dot => OperandKind::Dot,
+            TokenKind::Keyword if token.text == "nil" => OperandKind::Nil,
+            TokenKind::Bool => constant(Literal::Bool(token.text == "true")),
+            TokenKind::Field => OperandKind::Field(vec![token.text[1..].into()]),
+            TokenKind::Number => constant(
+                literal::parse_number(token.text, D::ERROR_STYLE).map_err(|reason| self.error(&reason))?,
+            ),
+            TokenKind::Char => {
+                constant(literal::parse_char(token.text).map_err(|reason| self.error(&reason))?)
             }
-            Kind::Char => constant(literal::character(token.text).map_err(|reason| self.error(&reason))?),
-            Kind::Quoted | Kind::Raw => {
-                let text = literal::text(token.text).map_err(|reason| self.error(&reason))?;
-                constant(Constant::Text(text.into()))
+            TokenKind::QuotedString | TokenKind::RawString => {
+                let text = literal::parse_string(token.text).map_err(|reason| self.error(&reason))?;
+                constant(Literal::Text(text.into()))
             }
-            Kind::Variable if self.variables.iter().any(|known| **known == *token.text) => {
-                Term::Variable(token.text.into(), Vec::new())
+            TokenKind::Variable if self.variables.iter().any(|existing| **existing == *token.text) => {
+                OperandKind::Variable(token.text.into(), Vec::new())
             }
-            Kind::Variable => {
+            TokenKind::Variable => {
                 let name = quote(token.text.as_bytes(), '"', false);
                 return Err(self.error(&format!("undefined variable {name}")));
             }
-            Kind::Identifier => match find_function::<D>(token.text) {
-                Some(function) => Term::Function(function),
+            TokenKind::Identifier => match find_function::<D>(token.text) {
+                Some(function) => OperandKind::Function(function),
                 None => {
                     let name = quote(token.text.as_bytes(), '"', false);
                     return Err(self.error(&format!("function {name} not defined")));
                 }
             },
-            Kind::OpenParen => {
+            TokenKind::OpenParen => {
                 self.take();
-                self.nest("parentheses")?;
-                let pipe = self.pipe("parenthesized pipeline", Kind::CloseParen)?;
-                self.nesting -= 1;
-                return Ok(Some(Word { at: token.at, term: Term::Pipe(Box::new(pipe)) }));
+                self.enter_nested("parentheses")?;
+                let pipe = self.parse_pipeline("parenthesized pipeline", TokenKind::CloseParen)?;
+                self.nesting_depth -= 1;
+                return Ok(Some(Operand { offset: token.offset, kind: OperandKind::Pipe(Box::new(pipe)) }));
             }
             _ => return Ok(None),
         };
         self.take();
-        Ok(Some(Word { at: token.at, term }))
+        Ok(Some(Operand { offset: token.offset, kind: term }))
     }
 }

@@ -4,11 +4,11 @@ use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
 
 use crate::budget::TextBuilder;
-use crate::text::characters;
+use crate::text::to_str_lossy;
 
 /// A string constant that was compiled when the template was parsed.
 #[derive(Debug)]
-pub struct Pattern {
+pub struct CompiledPattern {
     pub(crate) source: Box<[u8]>,
     pub(crate) regex: Regex,
 }
@@ -20,22 +20,22 @@ pub fn replace_all(
     regex: &Regex,
     text: &[u8],
     replacement: &[u8],
-    expands: bool,
+    expand_groups: bool,
 ) -> Result<Vec<u8>, String> {
     let mut copied = 0;
-    if expands && replacement.contains(&b'$') {
-        let replacement = characters(replacement);
+    if expand_groups && replacement.contains(&b'$') {
+        let replacement = to_str_lossy(replacement);
         for captures in regex.captures_iter(text) {
-            let Some(found) = captures.get_match() else { continue };
-            out.push(&text[copied..found.start()])?;
-            expand(&mut out, &replacement, text, &captures)?;
-            copied = found.end();
+            let Some(matched) = captures.get_match() else { continue };
+            out.push(&text[copied..matched.start()])?;
+            expand_replacement(&mut out, &replacement, text, &captures)?;
+            copied = matched.end();
         }
     } else {
-        for found in regex.find_iter(text) {
-            out.push(&text[copied..found.start()])?;
+        for matched in regex.find_iter(text) {
+            out.push(&text[copied..matched.start()])?;
             out.push(replacement)?;
-            copied = found.end();
+            copied = matched.end();
         }
     }
     out.push(&text[copied..])?;
@@ -43,11 +43,16 @@ pub fn replace_all(
 }
 
 /// Substitutes groups for `$1`, `${1}` and `$name`. Names match greedily: `$1x` is the group named `1x`.
-fn expand(out: &mut TextBuilder, replacement: &str, text: &[u8], captures: &Captures) -> Result<(), String> {
+fn expand_replacement(
+    out: &mut TextBuilder,
+    replacement: &str,
+    text: &[u8],
+    captures: &Captures,
+) -> Result<(), String> {
     let mut rest = replacement;
-    while let Some(at) = rest.find('$') {
-        out.push(&rest.as_bytes()[..at])?;
-        rest = &rest[at + 1..];
+    while let Some(offset) = rest.find('$') {
+        out.push(&rest.as_bytes()[..offset])?;
+        rest = &rest[offset + 1..];
         if let Some(after) = rest.strip_prefix('$') {
             out.push(b"$")?;
             rest = after;

@@ -2,51 +2,52 @@
 
 use crate::budget::TextBuilder;
 use crate::print;
-use crate::scalar::Flags;
-use crate::text::characters;
+use crate::scalar::FormatFlags;
+use crate::text::to_str_lossy;
 use crate::value::Value;
 
 /// The largest width or precision that Go accepts.
 const MAX_WIDTH: usize = 1_000_000;
 
 pub(crate) fn printf(out: TextBuilder, format: &[u8], args: &[Value<'_>]) -> Result<Vec<u8>, String> {
-    let format = characters(format);
-    let mut printer = Printer { out, args, next: 0, rest: &format, is_reordered: false, is_good_index: true };
+    let format = to_str_lossy(format);
+    let mut printer =
+        PrintfState { out, args, next_arg: 0, rest: &format, is_reordered: false, is_index_valid: true };
     printer.run()?;
     Ok(printer.out.into_bytes())
 }
 
-struct Printer<'p> {
+struct PrintfState<'p> {
     out: TextBuilder,
     args: &'p [Value<'p>],
-    next: usize,
+    next_arg: usize,
     rest: &'p str,
     /// Whether the format has an explicit argument index, such as `%[2]d`. If so, unused arguments are not
     /// reported.
     is_reordered: bool,
-    is_good_index: bool,
+    is_index_valid: bool,
 }
 
-impl Printer<'_> {
+impl PrintfState<'_> {
     fn run(&mut self) -> Result<(), String> {
-        while let Some(at) = self.rest.find('%') {
-            self.out.push(&self.rest.as_bytes()[..at])?;
-            self.rest = &self.rest[at + 1..];
-            self.is_good_index = true;
-            let flags = self.flags()?;
+        while let Some(offset) = self.rest.find('%') {
+            self.out.push(&self.rest.as_bytes()[..offset])?;
+            self.rest = &self.rest[offset + 1..];
+            self.is_index_valid = true;
+            let flags = self.parse_flags()?;
             let Some(verb) = self.rest.chars().next() else {
                 self.out.push(b"%!(NOVERB)")?;
                 break;
             };
             self.rest = &self.rest[verb.len_utf8()..];
-            self.verb(verb, flags)?;
+            self.write_verb(verb, flags)?;
         }
         self.out.push(self.rest.as_bytes())?;
-        if self.is_reordered || self.next >= self.args.len() {
+        if self.is_reordered || self.next_arg >= self.args.len() {
             return Ok(());
         }
         self.out.push(b"%!(EXTRA ")?;
-        for (index, value) in self.args[self.next..].iter().enumerate() {
+        for (index, value) in self.args[self.next_arg..].iter().enumerate() {
             if index > 0 {
                 self.out.push(b", ")?;
             }
@@ -54,38 +55,38 @@ impl Printer<'_> {
                 self.out.push(value.type_name().as_bytes())?;
                 self.out.push(b"=")?;
             }
-            print::value(&mut self.out, value)?;
+            print::write_default(&mut self.out, value)?;
         }
         self.out.push(b")")
     }
 
-    fn verb(&mut self, verb: char, mut flags: Flags) -> Result<(), String> {
+    fn write_verb(&mut self, verb: char, mut flags: FormatFlags) -> Result<(), String> {
         if verb == '%' {
             return self.out.push(b"%");
         }
-        if !self.is_good_index {
+        if !self.is_index_valid {
             return self.out.push(format!("%!{verb}(BADINDEX)").as_bytes());
         }
-        let Some(value) = self.args.get(self.next) else {
+        let Some(value) = self.args.get(self.next_arg) else {
             return self.out.push(format!("%!{verb}(MISSING)").as_bytes());
         };
-        self.next += 1;
+        self.next_arg += 1;
         if verb == 'v' {
             // With `%v`, `#` and `+` select a more detailed format instead of a prefix or sign.
-            flags.source = std::mem::take(&mut flags.sharp);
-            flags.names = std::mem::take(&mut flags.plus);
+            flags.go_syntax = std::mem::take(&mut flags.sharp);
+            flags.field_names = std::mem::take(&mut flags.plus);
         }
-        print::verb(&mut self.out, value, verb, flags)
+        print::write_with_verb(&mut self.out, value, verb, flags)
     }
 
-    fn eat(&mut self, sign: char) -> bool {
-        let rest = self.rest.strip_prefix(sign);
+    fn eat(&mut self, expected: char) -> bool {
+        let rest = self.rest.strip_prefix(expected);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn flags(&mut self) -> Result<Flags, String> {
-        let mut flags = Flags::default();
+    fn parse_flags(&mut self) -> Result<FormatFlags, String> {
+        let mut flags = FormatFlags::default();
         while let Some(flag) = self.rest.chars().next() {
             match flag {
                 '#' => flags.sharp = true,
@@ -97,9 +98,9 @@ impl Printer<'_> {
             }
             self.rest = &self.rest[1..];
         }
-        let mut after_index = self.index();
+        let mut after_index = self.parse_arg_index();
         if self.eat('*') {
-            match self.number_argument() {
+            match self.take_int_argument() {
                 Some(width) => {
                     flags.minus |= width < 0;
                     flags.width = usize::try_from(width.unsigned_abs()).ok();
@@ -108,31 +109,31 @@ impl Printer<'_> {
             }
             after_index = false;
         } else {
-            flags.width = self.number();
-            self.is_good_index &= !(after_index && flags.width.is_some());
+            flags.width = self.parse_number();
+            self.is_index_valid &= !(after_index && flags.width.is_some());
         }
         if self.eat('.') {
-            self.is_good_index &= !after_index;
-            after_index = self.index();
+            self.is_index_valid &= !after_index;
+            after_index = self.parse_arg_index();
             if self.eat('*') {
-                flags.precision = self.number_argument().and_then(|precision| precision.try_into().ok());
+                flags.precision = self.take_int_argument().and_then(|precision| precision.try_into().ok());
                 if flags.precision.is_none() {
                     self.out.push(b"%!(BADPREC)")?;
                 }
                 after_index = false;
             } else {
-                flags.precision = Some(self.number().unwrap_or_default());
+                flags.precision = Some(self.parse_number().unwrap_or_default());
             }
         }
         if !after_index {
-            self.index();
+            self.parse_arg_index();
         }
         flags.zero &= !flags.minus;
         Ok(flags)
     }
 
     /// Parses a width or precision. If it is too large, the rest of the format is discarded, as in Go.
-    fn number(&mut self) -> Option<usize> {
+    fn parse_number(&mut self) -> Option<usize> {
         let length = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         let (digits, rest) = self.rest.split_at(length);
         if digits.is_empty() {
@@ -143,29 +144,29 @@ impl Printer<'_> {
         number
     }
 
-    fn number_argument(&mut self) -> Option<i64> {
-        let number = self.args.get(self.next)?.as_int();
-        self.next += 1;
+    fn take_int_argument(&mut self) -> Option<i64> {
+        let number = self.args.get(self.next_arg)?.as_int();
+        self.next_arg += 1;
         number.filter(|number| number.unsigned_abs() <= MAX_WIDTH as u64)
     }
 
     /// Parses an explicit argument index such as `[2]`. Returns whether a valid index was present.
-    fn index(&mut self) -> bool {
+    fn parse_arg_index(&mut self) -> bool {
         let Some(inner) = self.rest.strip_prefix('[') else { return false };
         self.is_reordered = true;
         let Some((digits, rest)) = inner.split_once(']') else {
-            self.is_good_index = false;
+            self.is_index_valid = false;
             self.rest = inner;
             return false;
         };
         self.rest = rest;
         match digits.parse::<usize>() {
             Ok(index) if (1..=self.args.len()).contains(&index) => {
-                self.next = index - 1;
+                self.next_arg = index - 1;
                 true
             }
             _ => {
-                self.is_good_index = false;
+                self.is_index_valid = false;
                 false
             }
         }

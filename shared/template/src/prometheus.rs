@@ -23,36 +23,36 @@ use regex_automata::meta::Regex;
 use tricord_model::compile_search;
 
 use self::samples::{label_map, sample_value};
-use crate::ast::Program;
-use crate::budget::Limits;
+use crate::ast::ParsedTemplate;
+use crate::budget::TemplateLimits;
 use crate::dialect::{self, Dialect, ErrorStyle};
 use crate::error::TemplateError;
 use crate::exec::execute;
 use crate::parse::parse;
-use crate::value::{Object, Value};
+use crate::value::{TemplateObject, Value};
 
-type Env<'a> = dialect::Env<'a, Prometheus>;
-type Function = dialect::Function<Prometheus>;
+type PrometheusEnv<'a> = dialect::FunctionEnv<'a, PrometheusDialect>;
+type Function = dialect::TemplateFunction<PrometheusDialect>;
 
 /// Declares the variables of alert templates. Prometheus prepends the same text, so columns in errors agree.
-const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
+const VARIABLE_PRELUDE: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                            {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
 /// A sample that the `query` function returns.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
+pub struct QuerySample {
     /// The labels, including `__name__`.
     pub labels: BTreeMap<String, String>,
     /// The value.
-    pub value: tricord_model::Value,
+    pub value: tricord_model::SampleValue,
 }
 
 /// The input of an alert template.
-pub struct Data<'a> {
+pub struct TemplateData<'a> {
     /// The labels of the alert's sample, including `__name__`.
     pub labels: &'a BTreeMap<String, String>,
     /// The sample's value.
-    pub value: tricord_model::Value,
+    pub value: tricord_model::SampleValue,
     /// The external labels.
     pub external_labels: &'a BTreeMap<String, String>,
     /// The external URL of the server.
@@ -60,36 +60,36 @@ pub struct Data<'a> {
     /// The time of the evaluation, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     /// Runs an instant query for the `query` function. An error is returned as its message.
-    pub query: &'a dyn Fn(&str) -> Result<Vec<Sample>, String>,
+    pub query: &'a dyn Fn(&str) -> Result<Vec<QuerySample>, String>,
 }
 
 /// A parsed alert template. Clones share the syntax tree.
 #[derive(Clone, Debug)]
-pub struct Template(Arc<Program<Prometheus>>);
+pub struct PrometheusTemplate(Arc<ParsedTemplate<PrometheusDialect>>);
 
-impl Template {
+impl PrometheusTemplate {
     /// Parses a template. Errors refer to it by `name`, which in Prometheus is `__alert_` followed by the
     /// alert's name.
     ///
     /// # Errors
     /// [`TemplateError`] if the syntax is invalid or a function does not exist.
     pub fn parse(name: &str, text: &str) -> Result<Self, TemplateError> {
-        Ok(Self(Arc::new(parse(name, &format!("{DEFINITIONS}{text}"))?)))
+        Ok(Self(Arc::new(parse(name, &format!("{VARIABLE_PRELUDE}{text}"))?)))
     }
 
     /// Renders the template. Invalid UTF-8, such as a character that `slice` split, becomes U+FFFD.
     ///
     /// # Errors
     /// [`TemplateError`] if a function fails, a value has the wrong type or a limit is exceeded.
-    pub fn expand(&self, data: &Data<'_>) -> Result<String, TemplateError> {
-        let root = Value::Object(Rc::new(Root {
+    pub fn expand(&self, data: &TemplateData<'_>) -> Result<String, TemplateError> {
+        let root = Value::Object(Rc::new(RootObject {
             labels: label_map(data.labels),
             external_labels: label_map(data.external_labels),
-            external_url: Value::shared(data.external_url.as_bytes()),
+            external_url: Value::shared_text(data.external_url.as_bytes()),
             value: sample_value(data.value.clone()),
         }));
         let mut out = String::new();
-        match execute::<Prometheus>(&self.0, data, &root, &mut out) {
+        match execute::<PrometheusDialect>(&self.0, data, &root, &mut out) {
             Ok(()) => Ok(out),
             Err(error) => Err(TemplateError(format!("error executing template {}: {error}", self.0.name))),
         }
@@ -98,17 +98,17 @@ impl Template {
 
 /// The dialect of alert templates.
 #[derive(Debug)]
-struct Prometheus;
+struct PrometheusDialect;
 
-impl Dialect for Prometheus {
-    type Context<'a> = &'a Data<'a>;
+impl Dialect for PrometheusDialect {
+    type Context<'a> = &'a TemplateData<'a>;
 
-    const LIMITS: &'static Limits = &Limits {
+    const LIMITS: &'static TemplateLimits = &TemplateLimits {
         max_text_bytes: 1 << 20,
         regex_compile_cost: 256 << 10,
         slice_element_cost: 1,
-        text_limit_message: "the text is longer than",
-        work_limit_message: "the template takes too much work",
+        text_limit_message: "text exceeds the limit of",
+        work_limit_message: "template exceeds the work limit for one expansion",
     };
     const ERROR_STYLE: ErrorStyle = ErrorStyle::Prometheus;
     const SHARES_TEXT: bool = true;
@@ -118,13 +118,19 @@ impl Dialect for Prometheus {
     const NAN_IS_GREATER: bool = true;
     const JS_ESCAPES_DELETE: bool = false;
 
-    fn function(name: &str) -> Option<&'static Function> {
-        let tables =
-            [samples::TABLE, text::TABLE, pattern::TABLE, host::TABLE, humanize::TABLE, calendar::TABLE];
+    fn find_function(name: &str) -> Option<&'static Function> {
+        let tables = [
+            samples::FUNCTIONS,
+            text::FUNCTIONS,
+            pattern::FUNCTIONS,
+            host::FUNCTIONS,
+            humanize::FUNCTIONS,
+            calendar::FUNCTIONS,
+        ];
         Function::find(&tables, name)
     }
 
-    fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
+    fn find_method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
         methods::find(receiver, name)
     }
 
@@ -135,14 +141,14 @@ impl Dialect for Prometheus {
 
 /// The initial value of `.`.
 #[derive(Debug)]
-struct Root {
+struct RootObject {
     labels: Value<'static>,
     external_labels: Value<'static>,
     external_url: Value<'static>,
     value: Value<'static>,
 }
 
-impl Object for Root {
+impl TemplateObject for RootObject {
     fn type_name(&self) -> &'static str {
         "struct { Labels map[string]string; ExternalLabels map[string]string; ExternalURL string; \
          Value interface {} }"

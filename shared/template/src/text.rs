@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 /// The bytes of a string.
 #[derive(Clone, Debug)]
-pub enum Text<'a> {
+pub enum GoString<'a> {
     /// Part of the template or of its input.
     Borrowed(&'a [u8]),
     /// An owned buffer. Cloning it is charged to the budget.
@@ -15,7 +15,7 @@ pub enum Text<'a> {
     Shared(Rc<[u8]>),
 }
 
-impl Text<'_> {
+impl GoString<'_> {
     /// Returns the bytes in `range`. Only shared text allocates.
     #[inline]
     pub fn slice(self, range: Range<usize>) -> Self {
@@ -31,7 +31,7 @@ impl Text<'_> {
     }
 }
 
-impl Deref for Text<'_> {
+impl Deref for GoString<'_> {
     type Target = [u8];
 
     #[inline]
@@ -44,7 +44,7 @@ impl Deref for Text<'_> {
     }
 }
 
-impl From<Vec<u8>> for Text<'_> {
+impl From<Vec<u8>> for GoString<'_> {
     #[inline]
     fn from(bytes: Vec<u8>) -> Self {
         Self::Owned(bytes)
@@ -52,7 +52,7 @@ impl From<Vec<u8>> for Text<'_> {
 }
 
 /// Decodes UTF-8. As in Go, each invalid byte becomes one U+FFFD.
-pub fn characters(bytes: &[u8]) -> Cow<'_, str> {
+pub fn to_str_lossy(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => {

@@ -19,7 +19,7 @@ pub(crate) const ZERO_TIME_S: i64 = -62_135_596_800;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GoTime {
     /// The instant.
-    pub at: Timestamp,
+    pub timestamp: Timestamp,
     /// The zone's offset east of UTC.
     offset_s: i32,
     /// The zone's abbreviation. `None` is UTC, and an empty name is a zone that only has an offset.
@@ -29,8 +29,8 @@ pub struct GoTime {
 impl GoTime {
     /// Returns `timestamp` in UTC.
     #[inline]
-    pub fn utc(at: Timestamp) -> Self {
-        Self { at, offset_s: 0, zone: None }
+    pub fn utc(timestamp: Timestamp) -> Self {
+        Self { timestamp, offset_s: 0, zone: None }
     }
 
     /// Returns the UTC time `ns` nanoseconds after the Unix epoch.
@@ -44,37 +44,37 @@ impl GoTime {
     }
 
     /// Resolves a wall-clock time in `zone`. A skipped or repeated time gets the same offset as in Go.
-    fn in_zone(time: DateTime, zone: &TimeZone) -> Option<Self> {
-        let first = shifted(as_utc(time)?, zone.to_offset(as_utc(time)?).seconds())?;
-        let at = shifted(as_utc(time)?, zone.to_offset(first).seconds())?;
-        Some(Self::at_zone(at, zone))
+    fn from_civil_in_zone(time: DateTime, zone: &TimeZone) -> Option<Self> {
+        let estimate = subtract_seconds(as_utc(time)?, zone.to_offset(as_utc(time)?).seconds())?;
+        let timestamp = subtract_seconds(as_utc(time)?, zone.to_offset(estimate).seconds())?;
+        Some(Self::from_timestamp_in_zone(timestamp, zone))
     }
 
-    fn at_zone(at: Timestamp, zone: &TimeZone) -> Self {
-        let info = zone.to_offset_info(at);
+    fn from_timestamp_in_zone(timestamp: Timestamp, zone: &TimeZone) -> Self {
+        let info = zone.to_offset_info(timestamp);
         let name = (*zone != TimeZone::UTC).then(|| info.abbreviation().into());
-        Self { at, offset_s: info.offset().seconds(), zone: name }
+        Self { timestamp, offset_s: info.offset().seconds(), zone: name }
     }
 
     /// Resolves a wall-clock time at a fixed offset.
-    fn at_offset(time: DateTime, offset_s: i32, zone: Option<Arc<str>>) -> Option<Self> {
-        Some(Self { at: shifted(as_utc(time)?, offset_s)?, offset_s, zone })
+    fn from_civil_with_offset(time: DateTime, offset_s: i32, zone: Option<Arc<str>>) -> Option<Self> {
+        Some(Self { timestamp: subtract_seconds(as_utc(time)?, offset_s)?, offset_s, zone })
     }
 
     /// Returns the wall-clock time in the time's zone.
     pub(crate) fn civil(&self) -> DateTime {
-        let at = shifted(self.at, -self.offset_s).unwrap_or(self.at);
-        TimeZone::UTC.to_datetime(at)
+        let timestamp = subtract_seconds(self.timestamp, -self.offset_s).unwrap_or(self.timestamp);
+        TimeZone::UTC.to_datetime(timestamp)
     }
 
     /// Returns the English name of the month.
     pub fn month_name(&self) -> &'static str {
-        layout::month(self.civil())
+        layout::month_name(self.civil())
     }
 
     /// Returns the English name of the weekday.
     pub fn weekday_name(&self) -> &'static str {
-        layout::day(self.civil())
+        layout::weekday_name(self.civil())
     }
 
     /// Formats the time with a Go layout, such as `2006-01-02`.
@@ -87,8 +87,8 @@ fn as_utc(time: DateTime) -> Option<Timestamp> {
     TimeZone::UTC.to_timestamp(time).ok()
 }
 
-fn shifted(at: Timestamp, back_s: i32) -> Option<Timestamp> {
-    at.checked_sub(SignedDuration::from_secs(back_s.into())).ok()
+fn subtract_seconds(timestamp: Timestamp, seconds: i32) -> Option<Timestamp> {
+    timestamp.checked_sub(SignedDuration::from_secs(seconds.into())).ok()
 }
 
 impl Display for GoTime {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::rc::Rc;
 
-use crate::pattern::Pattern;
-use crate::text::Text;
+use crate::pattern::CompiledPattern;
+use crate::text::GoString;
 use crate::time::GoTime;
 
 /// A value that may borrow from the template or its input.
@@ -24,9 +24,9 @@ pub enum Value<'a> {
     /// A `float64`.
     Float(f64),
     /// A `string`.
-    Text(Text<'a>),
+    Text(GoString<'a>),
     /// A `template.HTML`, which string parameters do not accept.
-    Html(Text<'a>),
+    Html(GoString<'a>),
     /// A `time.Time`.
     Time(GoTime),
     /// A `*time.Time`. Pointers are compared by identity.
@@ -34,17 +34,17 @@ pub enum Value<'a> {
     /// A `*time.Duration`.
     DurationPointer(Rc<i64>),
     /// A slice.
-    List(Rc<List>),
+    List(Rc<ListValue>),
     /// A map with string keys.
-    Map(Rc<Map>),
+    Map(Rc<MapValue>),
     /// A `map[string]string` that is read on demand through
     /// [`Dialect::label`](crate::dialect::Dialect::label). It is copied into a [`Value::Map`] only when it is
     /// printed or passed to a function other than `index`.
     Labels,
     /// A string constant that the parser compiled. Only passed to regular expression parameters.
-    Regex(&'a Pattern),
+    Regex(&'a CompiledPattern),
     /// A struct, or a pointer to a struct, that the dialect defines.
-    Object(Rc<dyn Object>),
+    Object(Rc<dyn TemplateObject>),
 }
 
 /// Go's integer types.
@@ -68,7 +68,7 @@ pub enum IntKind {
 
 /// A slice. Sorting it in place affects every variable that refers to it.
 #[derive(Debug)]
-pub struct List {
+pub struct ListValue {
     pub(crate) type_name: &'static str,
     pub(crate) items: RefCell<Vec<Value<'static>>>,
 }
@@ -78,14 +78,14 @@ pub type MapEntries = BTreeMap<Box<[u8]>, Value<'static>>;
 
 /// A `map[string]string` or a `map[string]interface {}`.
 #[derive(Debug)]
-pub struct Map {
+pub struct MapValue {
     pub(crate) entries: MapEntries,
     pub(crate) is_string_map: bool,
     /// The nesting depth, if the function that builds the map tracks it. Otherwise 0.
     pub(crate) depth: usize,
 }
 
-impl Map {
+impl MapValue {
     /// Returns the value for `key`, or the zero value of the element type if the key is missing.
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Value<'static> {
@@ -98,7 +98,7 @@ impl Map {
 }
 
 /// A Go struct that a dialect exposes to templates.
-pub trait Object: Any + Debug {
+pub trait TemplateObject: Any + Debug {
     /// Returns Go's name for the type. A leading `*` marks a pointer.
     fn type_name(&self) -> &'static str;
 
@@ -120,12 +120,12 @@ impl<'a> Value<'a> {
     /// Returns a string that borrows `text`.
     #[inline]
     pub fn text(text: &'a str) -> Self {
-        Self::Text(Text::Borrowed(text.as_bytes()))
+        Self::Text(GoString::Borrowed(text.as_bytes()))
     }
 
     /// Returns a string with a reference-counted copy of `bytes`.
-    pub(crate) fn shared(bytes: &[u8]) -> Self {
-        Self::Text(Text::Shared(bytes.into()))
+    pub(crate) fn shared_text(bytes: &[u8]) -> Self {
+        Self::Text(GoString::Shared(bytes.into()))
     }
 
     /// Returns an `int`.
@@ -142,7 +142,7 @@ impl<'a> Value<'a> {
 
     /// Returns a length or an index as an `int`.
     #[inline]
-    pub fn size(value: usize) -> Self {
+    pub fn from_usize(value: usize) -> Self {
         Self::int(i64::try_from(value).unwrap_or(i64::MAX))
     }
 
@@ -152,25 +152,25 @@ impl<'a> Value<'a> {
 
     /// Returns a slice of the Go type `type_name`.
     pub fn list(type_name: &'static str, items: Vec<Value<'static>>) -> Self {
-        Self::List(Rc::new(List { type_name, items: RefCell::new(items) }))
+        Self::List(Rc::new(ListValue { type_name, items: RefCell::new(items) }))
     }
 
     /// Returns a `map[string]interface {}`.
     pub fn map(entries: MapEntries) -> Self {
-        Self::Map(Rc::new(Map { entries, is_string_map: false, depth: 0 }))
+        Self::Map(Rc::new(MapValue { entries, is_string_map: false, depth: 0 }))
     }
 
     /// Returns a `map[string]string`. All values of `entries` must be strings.
     pub(crate) fn string_map(entries: MapEntries) -> Self {
-        Self::Map(Rc::new(Map { entries, is_string_map: true, depth: 0 }))
+        Self::Map(Rc::new(MapValue { entries, is_string_map: true, depth: 0 }))
     }
 
     /// Returns an equal value that borrows nothing.
     pub(crate) fn to_static(&self) -> Value<'static> {
-        let share = |text: &Text<'_>| -> Text<'static> {
+        let share = |text: &GoString<'_>| -> GoString<'static> {
             match text {
-                Text::Shared(bytes) => Text::Shared(Rc::clone(bytes)),
-                other => Text::Shared(Rc::from(&other[..])),
+                GoString::Shared(bytes) => GoString::Shared(Rc::clone(bytes)),
+                other => GoString::Shared(Rc::from(&other[..])),
             }
         };
         match self {
@@ -187,7 +187,7 @@ impl<'a> Value<'a> {
             Self::List(list) => Value::List(Rc::clone(list)),
             Self::Map(map) => Value::Map(Rc::clone(map)),
             Self::Labels => Value::Labels,
-            Self::Regex(pattern) => Value::shared(&pattern.source),
+            Self::Regex(pattern) => Value::shared_text(&pattern.source),
             Self::Object(object) => Value::Object(Rc::clone(object)),
         }
     }
@@ -264,9 +264,9 @@ impl<'a> Value<'a> {
     }
 
     /// Returns the object if it has the type `T`.
-    pub(crate) fn as_object<T: Object>(&self) -> Option<&T> {
+    pub(crate) fn as_object<T: TemplateObject>(&self) -> Option<&T> {
         let Self::Object(object) = self else { return None };
-        let object: &dyn Object = &**object;
+        let object: &dyn TemplateObject = &**object;
         let object: &dyn Any = object;
         object.downcast_ref::<T>()
     }

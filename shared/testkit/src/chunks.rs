@@ -5,172 +5,175 @@ use anyhow::{Result, bail, ensure};
 
 use crate::histogram::{ReadHistogram, buckets};
 
-struct Bits<'a> {
+struct BitReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    bit_offset: usize,
 }
 
-impl Bits<'_> {
-    fn bit(&mut self) -> Result<bool> {
-        let Some(byte) = self.bytes.get(self.at / 8) else { bail!("the chunk is cut off") };
-        let bit = byte >> (7 - self.at % 8) & 1;
-        self.at += 1;
+impl BitReader<'_> {
+    fn read_bit(&mut self) -> Result<bool> {
+        let Some(byte) = self.bytes.get(self.bit_offset / 8) else { bail!("truncated chunk") };
+        let bit = byte >> (7 - self.bit_offset % 8) & 1;
+        self.bit_offset += 1;
         Ok(bit == 1)
     }
 
-    fn bits(&mut self, count: u32) -> Result<u64> {
-        (0..count).try_fold(0, |value, _| Ok(value << 1 | u64::from(self.bit()?)))
+    fn read_bits(&mut self, count: u32) -> Result<u64> {
+        (0..count).try_fold(0, |value, _| Ok(value << 1 | u64::from(self.read_bit()?)))
     }
 
     /// Reads a signed `count`-bit integer. As in Prometheus, the range has one more positive than negative
     /// value.
-    fn signed(&mut self, count: u32) -> Result<i64> {
-        let value = self.bits(count)?;
+    fn read_signed(&mut self, count: u32) -> Result<i64> {
+        let value = self.read_bits(count)?;
         if count == 64 || value <= 1 << (count - 1) {
             return Ok(value as i64);
         }
         Ok(value as i64 - (1i64 << count))
     }
 
-    fn float(&mut self) -> Result<f64> {
-        Ok(f64::from_bits(self.bits(64)?))
+    fn read_float(&mut self) -> Result<f64> {
+        Ok(f64::from_bits(self.read_bits(64)?))
     }
 
-    fn uvarint(&mut self) -> Result<u64> {
+    fn read_uvarint(&mut self) -> Result<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
-            let byte = self.bits(8)?;
+            let byte = self.read_bits(8)?;
             value |= (byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        bail!("a number without an end")
+        bail!("unterminated varint")
     }
 
-    fn varint(&mut self) -> Result<i64> {
-        let value = self.uvarint()?;
+    fn read_varint(&mut self) -> Result<i64> {
+        let value = self.read_uvarint()?;
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
     /// Counts the one bits before the next zero bit, up to `max`.
-    fn ones(&mut self, most: usize) -> Result<usize> {
-        for ones in 0..most {
-            if !self.bit()? {
+    fn read_unary(&mut self, max: usize) -> Result<usize> {
+        for ones in 0..max {
+            if !self.read_bit()? {
                 return Ok(ones);
             }
         }
-        Ok(most)
+        Ok(max)
     }
 
-    fn varbit_size(&mut self) -> Result<u32> {
-        Ok([0, 3, 6, 9, 12, 18, 25, 56, 64][self.ones(8)?])
+    fn read_varbit_size(&mut self) -> Result<u32> {
+        Ok([0, 3, 6, 9, 12, 18, 25, 56, 64][self.read_unary(8)?])
     }
 
-    fn varbit_int(&mut self) -> Result<i64> {
-        match self.varbit_size()? {
+    fn read_varbit_int(&mut self) -> Result<i64> {
+        match self.read_varbit_size()? {
             0 => Ok(0),
-            size => self.signed(size),
+            size => self.read_signed(size),
         }
     }
 
-    fn varbit_uint(&mut self) -> Result<u64> {
-        let size = self.varbit_size()?;
-        self.bits(size)
+    fn read_varbit_uint(&mut self) -> Result<u64> {
+        let size = self.read_varbit_size()?;
+        self.read_bits(size)
     }
 }
 
 /// Decoder for floats that are stored as the XOR with the previous value.
-struct Xor {
+struct XorDecoder {
     value: f64,
     leading: u32,
     significant: u32,
 }
 
-impl Xor {
+impl XorDecoder {
     fn new(value: f64) -> Self {
         Self { value, leading: 0, significant: 0 }
     }
 
-    fn next(&mut self, bits: &mut Bits<'_>) -> Result<f64> {
-        if bits.bit()? {
-            if bits.bit()? {
-                self.leading = bits.bits(5)? as u32;
-                self.significant = match bits.bits(6)? as u32 {
+    fn decode_next(&mut self, reader: &mut BitReader<'_>) -> Result<f64> {
+        if reader.read_bit()? {
+            if reader.read_bit()? {
+                self.leading = reader.read_bits(5)? as u32;
+                self.significant = match reader.read_bits(6)? as u32 {
                     0 => 64,
-                    some => some,
+                    length => length,
                 };
             }
-            ensure!(self.significant > 0, "a difference without bounds");
+            ensure!(self.significant > 0, "XOR value reuses a bit window that was never set");
             let trailing = 64 - self.leading - self.significant;
-            let delta = bits.bits(self.significant)? << trailing;
+            let delta = reader.read_bits(self.significant)? << trailing;
             self.value = f64::from_bits(self.value.to_bits() ^ delta);
         }
         Ok(self.value)
     }
 }
 
-fn count(data: &[u8], header: usize) -> Result<(usize, Bits<'_>)> {
-    ensure!(data.len() >= header, "a chunk of {} bytes", data.len());
-    Ok((usize::from(u16::from_be_bytes([data[0], data[1]])), Bits { bytes: &data[header..], at: 0 }))
+fn read_header(data: &[u8], header_bytes: usize) -> Result<(usize, BitReader<'_>)> {
+    ensure!(data.len() >= header_bytes, "chunk of {} bytes is shorter than its header", data.len());
+    Ok((
+        usize::from(u16::from_be_bytes([data[0], data[1]])),
+        BitReader { bytes: &data[header_bytes..], bit_offset: 0 },
+    ))
 }
 
 /// Decodes the samples of an XOR chunk.
 ///
 /// # Errors
 /// Fails if the chunk is malformed.
-pub fn floats(data: &[u8]) -> Result<Vec<(i64, f64)>> {
-    let (count, mut bits) = count(data, 2)?;
+pub fn decode_floats(data: &[u8]) -> Result<Vec<(i64, f64)>> {
+    let (count, mut reader) = read_header(data, 2)?;
     let mut samples = Vec::with_capacity(count);
-    let (mut t_ms, mut step, mut value) = (0i64, 0i64, Xor::new(0.0));
-    for at in 0..count {
-        match at {
+    let (mut t_ms, mut delta_ms, mut value) = (0i64, 0i64, XorDecoder::new(0.0));
+    for index in 0..count {
+        match index {
             0 => {
-                t_ms = bits.varint()?;
-                value = Xor::new(bits.float()?);
+                t_ms = reader.read_varint()?;
+                value = XorDecoder::new(reader.read_float()?);
                 samples.push((t_ms, value.value));
                 continue;
             }
-            1 => step = bits.uvarint()? as i64,
+            1 => delta_ms = reader.read_uvarint()? as i64,
             _ => {
-                let change = match bits.ones(4)? {
+                let delta_of_delta = match reader.read_unary(4)? {
                     0 => 0,
-                    ones => bits.signed([14, 17, 20, 64][ones - 1])?,
+                    ones => reader.read_signed([14, 17, 20, 64][ones - 1])?,
                 };
-                step = step.wrapping_add(change);
+                delta_ms = delta_ms.wrapping_add(delta_of_delta);
             }
         }
-        t_ms = t_ms.wrapping_add(step);
-        samples.push((t_ms, value.next(&mut bits)?));
+        t_ms = t_ms.wrapping_add(delta_ms);
+        samples.push((t_ms, value.decode_next(&mut reader)?));
     }
     Ok(samples)
 }
 
-fn zero_threshold(bits: &mut Bits<'_>) -> Result<f64> {
-    Ok(match bits.bits(8)? {
+fn read_zero_threshold(reader: &mut BitReader<'_>) -> Result<f64> {
+    Ok(match reader.read_bits(8)? {
         0 => 0.0,
-        255 => bits.float()?,
+        255 => reader.read_float()?,
         exponent => 0.5 * f64::powi(2.0, exponent as i32 - 243),
     })
 }
 
-fn spans(bits: &mut Bits<'_>) -> Result<Vec<(i32, u32)>> {
-    let count = bits.varbit_uint()?;
+fn read_spans(reader: &mut BitReader<'_>) -> Result<Vec<(i32, u32)>> {
+    let count = reader.read_varbit_uint()?;
     let mut spans = Vec::new();
     for _ in 0..count {
-        let length = bits.varbit_uint()? as u32;
-        spans.push((bits.varbit_int()? as i32, length));
+        let length = reader.read_varbit_uint()? as u32;
+        spans.push((reader.read_varbit_int()? as i32, length));
     }
     Ok(spans)
 }
 
-fn custom_bounds(bits: &mut Bits<'_>) -> Result<Vec<f64>> {
-    let count = bits.varbit_uint()?;
-    let bound = |bits: &mut Bits<'_>| match bits.varbit_uint()? {
-        0 => bits.float(),
+fn read_custom_bounds(reader: &mut BitReader<'_>) -> Result<Vec<f64>> {
+    let count = reader.read_varbit_uint()?;
+    let bound = |reader: &mut BitReader<'_>| match reader.read_varbit_uint()? {
+        0 => reader.read_float(),
         thousandths => Ok((thousandths - 1) as f64 / 1000.0),
     };
-    (0..count).map(|_| bound(bits)).collect()
+    (0..count).map(|_| bound(reader)).collect()
 }
 
 /// Decodes the samples of a float histogram chunk. Counter reset hints are derived as a Prometheus reader
@@ -178,39 +181,41 @@ fn custom_bounds(bits: &mut Bits<'_>) -> Result<Vec<f64>> {
 ///
 /// # Errors
 /// Fails if the chunk is malformed.
-pub fn float_histograms(data: &[u8]) -> Result<Vec<(i64, ReadHistogram)>> {
-    let (count, mut bits) = count(data, 3)?;
-    let bits = &mut bits;
-    let gauge = data[2] >> 6 == 3;
-    let zero_threshold = zero_threshold(bits)?;
-    let schema = bits.varbit_int()? as i32;
-    let (positive, negative) = (spans(bits)?, spans(bits)?);
-    let custom_values = if schema == -53 { custom_bounds(bits)? } else { vec![] };
-    let populations = positive.iter().chain(&negative).map(|(_, length)| *length as usize).sum::<usize>();
-    let split = positive.iter().map(|(_, length)| *length as usize).sum();
-    let (mut t_ms, mut step) = (bits.varbit_int()?, 0);
-    let mut values = (0..3 + populations).map(|_| Ok(Xor::new(bits.float()?))).collect::<Result<Vec<_>>>()?;
+pub fn decode_float_histograms(data: &[u8]) -> Result<Vec<(i64, ReadHistogram)>> {
+    let (count, mut reader) = read_header(data, 3)?;
+    let reader = &mut reader;
+    let is_gauge = data[2] >> 6 == 3;
+    let zero_threshold = read_zero_threshold(reader)?;
+    let schema = reader.read_varbit_int()? as i32;
+    let (positive, negative) = (read_spans(reader)?, read_spans(reader)?);
+    let custom_values = if schema == -53 { read_custom_bounds(reader)? } else { vec![] };
+    let bucket_count = positive.iter().chain(&negative).map(|(_, length)| *length as usize).sum::<usize>();
+    let positive_count = positive.iter().map(|(_, length)| *length as usize).sum();
+    let (mut t_ms, mut delta_ms) = (reader.read_varbit_int()?, 0);
+    let mut values = (0..3 + bucket_count)
+        .map(|_| Ok(XorDecoder::new(reader.read_float()?)))
+        .collect::<Result<Vec<_>>>()?;
     let mut samples = Vec::with_capacity(count);
-    for at in 0..count {
-        if at > 0 {
-            step += bits.varbit_int()?;
-            t_ms += step;
+    for index in 0..count {
+        if index > 0 {
+            delta_ms += reader.read_varbit_int()?;
+            t_ms += delta_ms;
             for value in &mut values {
-                value.next(bits)?;
+                value.decode_next(reader)?;
             }
         }
-        let (numbers, populations) = values.split_at(3);
-        let (of_positive, of_negative) = populations.split_at(split);
-        let values = |of: &[Xor]| of.iter().map(|xor| xor.value).collect::<Vec<_>>();
+        let (totals, bucket_values) = values.split_at(3);
+        let (positive_values, negative_values) = bucket_values.split_at(positive_count);
+        let values = |decoders: &[XorDecoder]| decoders.iter().map(|xor| xor.value).collect::<Vec<_>>();
         let histogram = ReadHistogram {
-            hint: if gauge { 3 } else { i32::from(at > 0) * 2 },
+            hint: if is_gauge { 3 } else { i32::from(index > 0) * 2 },
             schema,
             zero_threshold,
-            zero_count: numbers[1].value,
-            count: numbers[0].value,
-            sum: numbers[2].value,
-            positive: buckets(positive.iter().copied(), values(of_positive)),
-            negative: buckets(negative.iter().copied(), values(of_negative)),
+            zero_count: totals[1].value,
+            count: totals[0].value,
+            sum: totals[2].value,
+            positive: buckets(positive.iter().copied(), values(positive_values)),
+            negative: buckets(negative.iter().copied(), values(negative_values)),
             custom_values: custom_values.clone(),
         };
         samples.push((t_ms, histogram));

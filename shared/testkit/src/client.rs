@@ -8,14 +8,14 @@ use flate2::read::MultiGzDecoder;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use serde_json::Value;
 
-use tricord_model::{Labels, Points};
+use tricord_model::{Labels, SeriesPoints};
 
 use crate::remote_write::{RemoteSeries, remote_write_body};
 use crate::remote_write_v2::remote_write_v2_body;
 
 /// Returns a reqwest client builder, after installing the TLS provider that reqwest requires.
-#[expect(deprecated, reason = "the algorithms that it lacks are needed by no server here")]
-pub fn http() -> reqwest::ClientBuilder {
+#[expect(deprecated, reason = "no server in the tests needs the algorithms that ring omits")]
+pub fn http_client_builder() -> reqwest::ClientBuilder {
     // reqwest cannot build a client without a process-wide crypto provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
@@ -26,8 +26,8 @@ pub fn http() -> reqwest::ClientBuilder {
 /// Like browsers and Grafana, it accepts gzip. It decompresses responses itself, because Cargo would apply
 /// reqwest's `gzip` feature to the server's own HTTP clients too.
 #[derive(Clone, Debug)]
-pub struct Client {
-    base: String,
+pub struct TestClient {
+    base_url: String,
     tenant: Option<String>,
     accepts_gzip: bool,
     http: reqwest::Client,
@@ -35,7 +35,7 @@ pub struct Client {
 
 /// A fully buffered HTTP response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The status code.
     pub status: u16,
     /// The headers.
@@ -44,7 +44,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the body as a string, replacing invalid UTF-8.
     #[must_use]
     pub fn text(&self) -> String {
@@ -71,25 +71,25 @@ impl Answer {
     }
 }
 
-impl Client {
+impl TestClient {
     /// Creates a client that sends no tenant header.
     #[must_use]
     pub fn new(address: &str) -> Self {
-        let client = http().timeout(Duration::from_secs(60)).build().unwrap_or_default();
-        Self { base: format!("http://{address}"), tenant: None, accepts_gzip: true, http: client }
+        let client = http_client_builder().timeout(Duration::from_secs(60)).build().unwrap_or_default();
+        Self { base_url: format!("http://{address}"), tenant: None, accepts_gzip: true, http: client }
     }
 
     /// Sets the tenant for all requests.
     #[must_use]
-    pub fn tenant(mut self, tenant: &str) -> Self {
-        self.tenant = Some(tenant.to_owned());
+    pub fn with_tenant(mut self, name: &str) -> Self {
+        self.tenant = Some(name.to_owned());
         self
     }
 
     /// Sets the request timeout. The default is 60 seconds.
     #[must_use]
-    pub fn within(mut self, limit: Duration) -> Self {
-        self.http = http().timeout(limit).build().unwrap_or_default();
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.http = http_client_builder().timeout(timeout).build().unwrap_or_default();
         self
     }
 
@@ -103,33 +103,33 @@ impl Client {
     /// Returns the full URL for `path`.
     #[must_use]
     pub fn url(&self, path: &str) -> String {
-        format!("{}{path}", self.base)
+        format!("{}{path}", self.base_url)
     }
 
-    async fn send(&self, mut request: reqwest::RequestBuilder) -> Result<Answer> {
+    async fn send(&self, mut request: reqwest::RequestBuilder) -> Result<HttpResponse> {
         if let Some(tenant) = &self.tenant {
             request = request.header("X-Scope-OrgID", tenant);
         }
         if self.accepts_gzip {
             request = request.header(ACCEPT_ENCODING, "gzip");
         }
-        let response = request.send().await.context("no answer")?;
+        let response = request.send().await.context("request failed")?;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let mut body = response.bytes().await.context("the answer broke off")?.to_vec();
+        let mut body = response.bytes().await.context("cannot read the response body")?.to_vec();
         if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
             let compressed = std::mem::take(&mut body);
             MultiGzDecoder::new(compressed.as_slice())
                 .read_to_end(&mut body)
                 .context("invalid gzip response")?;
         }
-        Ok(Answer { status, headers, body })
+        Ok(HttpResponse { status, headers, body })
     }
 
     /// Sends a GET request with query parameters.
     ///
     /// # Errors
     /// Fails on a transport error. An HTTP error status is returned as `Ok`.
-    pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+    pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         self.send(self.http.get(self.url(path)).query(parameters)).await
     }
 
@@ -137,7 +137,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails on a transport error.
-    pub async fn post_form(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+    pub async fn post_form(&self, path: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         self.send(self.http.post(self.url(path)).form(parameters)).await
     }
 
@@ -150,7 +150,7 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Vec<u8>>,
-    ) -> Result<Answer> {
+    ) -> Result<HttpResponse> {
         let request = self.http.post(self.url(path)).body(body.into());
         self.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
     }
@@ -190,20 +190,21 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the write is not acknowledged, or the response headers do not report every sample as written.
-    pub async fn remote_write_v2(&self, series: &[(Labels, Points)]) -> Result<()> {
+    pub async fn remote_write_v2(&self, series: &[(Labels, SeriesPoints)]) -> Result<()> {
         let headers = [
             (CONTENT_TYPE.as_str(), "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
             ("Content-Encoding", "snappy"),
             ("X-Prometheus-Remote-Write-Version", "2.0.0"),
         ];
-        let answer = self.post("/api/v1/write", &headers, remote_write_v2_body(series)?).await?.success()?;
-        let all: usize = series.iter().map(|(_, points)| points.len()).sum();
+        let response =
+            self.post("/api/v1/write", &headers, remote_write_v2_body(series)?).await?.success()?;
+        let total: usize = series.iter().map(|(_, points)| points.len()).sum();
         let histograms: usize = series.iter().map(|(_, points)| points.histograms.len()).sum();
-        for (kind, sent) in [("Samples", all - histograms), ("Histograms", histograms)] {
+        for (kind, sent) in [("Samples", total - histograms), ("Histograms", histograms)] {
             let name = format!("X-Prometheus-Remote-Write-{kind}-Written");
-            let written = answer.headers.get(&name).and_then(|value| value.to_str().ok());
+            let written = response.headers.get(&name).and_then(|value| value.to_str().ok());
             if written != Some(&sent.to_string()) {
-                bail!("{sent} were sent, {name} says {written:?}");
+                bail!("sent {sent}, but {name} is {written:?}");
             }
         }
         Ok(())
@@ -214,11 +215,11 @@ impl Client {
     /// # Errors
     /// Fails if the HTTP status or the `status` field reports an error.
     pub async fn api(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-        let answer = self.post_form(path, parameters).await?.success()?.json()?;
-        if answer["status"] != "success" {
-            bail!("{answer}");
+        let response = self.post_form(path, parameters).await?.success()?.json()?;
+        if response["status"] != "success" {
+            bail!("{response}");
         }
-        Ok(answer["data"].clone())
+        Ok(response["data"].clone())
     }
 
     /// Runs an instant query at `time_s`, or at the current time if it is `None`. Returns each result as its
@@ -236,9 +237,9 @@ impl Client {
             Some("scalar" | "string") => Ok(vec![(String::new(), text(&data["result"]))]),
             Some("vector") => {
                 let samples = data["result"].as_array().into_iter().flatten();
-                Ok(samples.map(|sample| (labels(&sample["metric"]), text(&sample["value"]))).collect())
+                Ok(samples.map(|sample| (format_labels(&sample["metric"]), text(&sample["value"]))).collect())
             }
-            _ => bail!("neither vector nor scalar: {data}"),
+            _ => bail!("expected a vector, scalar or string result: {data}"),
         }
     }
 
@@ -249,14 +250,14 @@ impl Client {
     pub async fn value(&self, expression: &str, time_s: Option<f64>) -> Result<f64> {
         let results = self.query(expression, time_s).await?;
         let [(_, value)] = results.as_slice() else {
-            bail!("{expression}: {} results, not one", results.len())
+            bail!("{expression}: expected one result, got {}", results.len())
         };
         value.parse().with_context(|| format!("{expression}: {value}"))
     }
 }
 
 /// Formats labels as `name{a="b"}`.
-fn labels(metric: &Value) -> String {
+fn format_labels(metric: &Value) -> String {
     let mut pairs = metric.as_object().into_iter().flatten().collect::<Vec<_>>();
     pairs.sort_by_key(|(name, _)| *name);
     let name = metric["__name__"].as_str().unwrap_or_default();

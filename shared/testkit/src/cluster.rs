@@ -7,14 +7,14 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::ports::free_base_port;
-use crate::process::Process;
-use crate::wait::{START_LIMIT, eventually};
+use crate::process::TestProcess;
+use crate::wait::{START_TIMEOUT, eventually};
 
 /// The size and settings of a test cluster.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct ClusterTopology {
     /// Number of metadata members.
     pub metadata: u16,
     /// Number of data nodes.
@@ -30,12 +30,12 @@ pub struct Shape {
     /// Number of in-sync replicas that a write requires.
     pub min_insync: u32,
     /// Whether `local-cluster` restarts processes that exit. If not, the test restarts them.
-    pub restarts: bool,
+    pub auto_restart: bool,
     /// Extra flags for every process.
     pub flags: Vec<String>,
 }
 
-impl Default for Shape {
+impl Default for ClusterTopology {
     /// Three metadata members, three data nodes, one ingester and one proxy. Shards have three replicas, of
     /// which a write requires two. Self-monitoring is off.
     fn default() -> Self {
@@ -47,7 +47,7 @@ impl Default for Shape {
             shards: 16,
             replicas: 3,
             min_insync: 2,
-            restarts: false,
+            auto_restart: false,
             flags: vec!["--own-telemetry=false".to_owned()],
         }
     }
@@ -55,7 +55,7 @@ impl Default for Shape {
 
 /// A process of the cluster, as listed in `cluster.json`.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Member {
+pub struct ClusterMember {
     /// `metadata`, `querier`, `ingester` or `proxy`.
     pub role: String,
     /// The process name, such as `querier-2`.
@@ -79,9 +79,9 @@ pub struct Member {
 /// A running local cluster in a temporary directory.
 #[derive(Debug)]
 pub struct LocalCluster {
-    members: Vec<(Member, Process)>,
+    members: Vec<(ClusterMember, TestProcess)>,
     /// The `tricord local-cluster` process. Its children exit when it does.
-    parent: Process,
+    parent: TestProcess,
     binary: PathBuf,
     args: Vec<String>,
     dir: TempDir,
@@ -92,36 +92,36 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if the cluster exits or is not ready in time. The error includes its log.
-    pub async fn start(binary: impl Into<PathBuf>, shape: &Shape) -> Result<Self> {
-        let dir = TempDir::new().context("a folder for the test")?;
-        let processes = shape.metadata + shape.data_nodes + shape.ingesters + shape.proxies;
+    pub async fn start(binary: impl Into<PathBuf>, topology: &ClusterTopology) -> Result<Self> {
+        let dir = TempDir::new().context("cannot create a temporary directory")?;
+        let processes = topology.metadata + topology.data_nodes + topology.ingesters + topology.proxies;
         let mut args = vec!["local-cluster".to_owned()];
-        args.extend((!shape.restarts).then(|| "--no-restart".to_owned()));
-        let numbers = [
-            ("metadata", u32::from(shape.metadata)),
-            ("data-nodes", u32::from(shape.data_nodes)),
-            ("ingesters", u32::from(shape.ingesters)),
-            ("proxies", u32::from(shape.proxies)),
-            ("shards", shape.shards),
-            ("replicas", shape.replicas),
-            ("min-insync", shape.min_insync),
+        args.extend((!topology.auto_restart).then(|| "--no-restart".to_owned()));
+        let numeric_flags = [
+            ("metadata", u32::from(topology.metadata)),
+            ("data-nodes", u32::from(topology.data_nodes)),
+            ("ingesters", u32::from(topology.ingesters)),
+            ("proxies", u32::from(topology.proxies)),
+            ("shards", topology.shards),
+            ("replicas", topology.replicas),
+            ("min-insync", topology.min_insync),
             ("base-port", u32::from(free_base_port(processes * 10)?)),
         ];
-        args.extend(numbers.iter().map(|(name, number)| format!("--{name}={number}")));
+        args.extend(numeric_flags.iter().map(|(name, number)| format!("--{name}={number}")));
         args.push(format!("--data-dir={}", dir.path().join("cluster").display()));
-        if !shape.flags.is_empty() {
+        if !topology.flags.is_empty() {
             args.push("--".to_owned());
-            args.extend(shape.flags.iter().cloned());
+            args.extend(topology.flags.iter().cloned());
         }
         let binary = binary.into();
         let parent = start_parent(&binary, &args, dir.path())?;
         let mut cluster = Self { members: Vec::new(), parent, binary, args, dir };
-        cluster.wait_listed().await?;
+        cluster.wait_for_members().await?;
         Ok(cluster)
     }
 
     /// Returns all members in the order of `cluster.json`.
-    pub fn members(&self) -> impl Iterator<Item = &Member> {
+    pub fn members(&self) -> impl Iterator<Item = &ClusterMember> {
         self.members.iter().map(|(member, _)| member)
     }
 
@@ -129,7 +129,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if there is no such member.
-    pub fn member(&self, name: &str) -> Result<&Member> {
+    pub fn member(&self, name: &str) -> Result<&ClusterMember> {
         self.members().find(|member| member.name == name).with_context(|| format!("no member {name}"))
     }
 
@@ -137,23 +137,23 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if there is no proxy.
-    pub fn proxy(&self) -> Result<Client> {
-        Ok(Client::new(&self.member("proxy-1")?.http))
+    pub fn proxy(&self) -> Result<TestClient> {
+        Ok(TestClient::new(&self.member("proxy-1")?.http))
     }
 
     /// Returns a client for the first ingester.
     ///
     /// # Errors
     /// Fails if there is no ingester.
-    pub fn ingester(&self) -> Result<Client> {
-        Ok(Client::new(&self.member("ingester-1")?.http))
+    pub fn ingester(&self) -> Result<TestClient> {
+        Ok(TestClient::new(&self.member("ingester-1")?.http))
     }
 
     /// Returns a member's process, for example to send it signals.
     ///
     /// # Errors
     /// Fails if there is no such member.
-    pub fn process(&mut self, name: &str) -> Result<&mut Process> {
+    pub fn process(&mut self, name: &str) -> Result<&mut TestProcess> {
         let found = self.members.iter_mut().find(|(member, _)| member.name == name);
         found.map(|(_, process)| process).with_context(|| format!("no member {name}"))
     }
@@ -176,7 +176,7 @@ impl LocalCluster {
             let _ = process.signal(rustix::process::Signal::KILL);
         }
         for (_, process) in &mut self.members {
-            process.wait_ended(Duration::from_secs(20)).await?;
+            process.wait_for_exit(Duration::from_secs(20)).await?;
         }
         self.parent.kill().await
     }
@@ -186,7 +186,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if the member cannot be started or is not ready in time.
     pub async fn restart(&mut self, name: &str) -> Result<()> {
-        self.start_again(name, &[], &[])?;
+        self.respawn(name, &[], &[])?;
         self.wait_ready(name).await
     }
 
@@ -195,8 +195,8 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Same as [`LocalCluster::restart`].
-    pub async fn restart_with(&mut self, name: &str, by: &[&str], flags: &[&str]) -> Result<()> {
-        self.start_again(name, by, flags)?;
+    pub async fn restart_with(&mut self, name: &str, wrapper: &[&str], flags: &[&str]) -> Result<()> {
+        self.respawn(name, wrapper, flags)?;
         self.wait_ready(name).await
     }
 
@@ -204,29 +204,31 @@ impl LocalCluster {
     ///
     /// # Errors
     /// Fails if the member cannot be started.
-    pub fn start_again(&mut self, name: &str, by: &[&str], flags: &[&str]) -> Result<()> {
+    pub fn respawn(&mut self, name: &str, wrapper: &[&str], flags: &[&str]) -> Result<()> {
         let log = self.data_dir().join(format!("{name}.log"));
         let found = self.members.iter_mut().find(|(member, _)| member.name == name);
         let (member, process) = found.with_context(|| format!("no member {name}"))?;
         let binary = self.binary.display().to_string();
-        let mut line: Vec<String> = by.iter().map(|part| (*part).to_owned()).collect();
-        line.push(binary);
-        line.extend(member.args.iter().cloned());
-        line.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let (program, args) = line.split_first().context("nothing to start")?;
-        *process = Process::start(name, Path::new(program), args, &log)?;
+        let mut command_line: Vec<String> = wrapper.iter().map(|part| (*part).to_owned()).collect();
+        command_line.push(binary);
+        command_line.extend(member.args.iter().cloned());
+        command_line.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        let (program, args) = command_line.split_first().context("empty command line")?;
+        *process = TestProcess::start(name, Path::new(program), args, &log)?;
         member.pid = process.pid();
         Ok(())
     }
 
     /// Sets the binary for members that are started from now on, for example to test an upgrade.
-    pub fn use_binary(&mut self, binary: impl Into<PathBuf>) {
+    pub fn set_binary(&mut self, binary: impl Into<PathBuf>) {
         self.binary = binary.into();
     }
 
     async fn wait_ready(&self, name: &str) -> Result<()> {
-        let client = Client::new(&self.member(name)?.http);
-        eventually(START_LIMIT, || client.ready()).await.with_context(|| format!("{name} is not ready again"))
+        let client = TestClient::new(&self.member(name)?.http);
+        eventually(START_TIMEOUT, || client.ready())
+            .await
+            .with_context(|| format!("{name} is not ready after its restart"))
     }
 
     /// Adds a data node to the running cluster and returns its name.
@@ -241,11 +243,11 @@ impl LocalCluster {
         if !output.status.success() {
             bail!("{}", String::from_utf8_lossy(&output.stderr));
         }
-        let listed: Vec<Member> = serde_json::from_slice(&std::fs::read(dir.join("cluster.json"))?)?;
-        let is_new = |member: &Member| self.members().all(|known| known.name != member.name);
+        let listed: Vec<ClusterMember> = serde_json::from_slice(&std::fs::read(dir.join("cluster.json"))?)?;
+        let is_new = |member: &ClusterMember| self.members().all(|existing| existing.name != member.name);
         let member = listed.into_iter().find(is_new).context("no node was added")?;
         let (name, log) = (member.name.clone(), dir.join(format!("{}.log", member.name)));
-        let process = Process::adopt(&name, member.pid, &log)?;
+        let process = TestProcess::adopt(&name, member.pid, &log)?;
         self.members.push((member, process));
         Ok(name)
     }
@@ -258,7 +260,7 @@ impl LocalCluster {
         // `SIGKILL` leaves a stale member list on disk.
         let _ = std::fs::remove_file(self.data_dir().join("cluster.json"));
         self.parent = start_parent(&self.binary, &self.args, self.dir.path())?;
-        self.wait_listed().await
+        self.wait_for_members().await
     }
 
     /// Sends `SIGTERM` to the parent, which stops its children in order.
@@ -282,20 +284,21 @@ impl LocalCluster {
         members.filter_map(|member| member.rpc.clone()).collect::<Vec<_>>().join(",")
     }
 
-    async fn wait_listed(&mut self) -> Result<()> {
-        let list = self.data_dir().join("cluster.json");
-        let deadline = Instant::now() + START_LIMIT * 2;
-        while !list.exists() {
-            if self.parent.has_ended() || Instant::now() > deadline {
-                bail!("the local cluster did not come up; its log:\n{}", self.parent.log());
+    async fn wait_for_members(&mut self) -> Result<()> {
+        let list_path = self.data_dir().join("cluster.json");
+        let deadline = Instant::now() + START_TIMEOUT * 2;
+        while !list_path.exists() {
+            if self.parent.has_exited() || Instant::now() > deadline {
+                bail!("the local cluster failed to start; its log:\n{}", self.parent.log());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        let members: Vec<Member> = serde_json::from_slice(&std::fs::read(&list)?).context("cluster.json")?;
+        let members: Vec<ClusterMember> =
+            serde_json::from_slice(&std::fs::read(&list_path)?).context("cluster.json")?;
         let logs = self.data_dir();
         let adopted = members.into_iter().map(|member| {
             let process =
-                Process::adopt(&member.name, member.pid, &logs.join(format!("{}.log", member.name)))?;
+                TestProcess::adopt(&member.name, member.pid, &logs.join(format!("{}.log", member.name)))?;
             Ok((member, process))
         });
         self.members = adopted.collect::<Result<_>>()?;
@@ -303,11 +306,11 @@ impl LocalCluster {
     }
 }
 
-fn start_parent(binary: &Path, args: &[String], dir: &Path) -> Result<Process> {
+fn start_parent(binary: &Path, args: &[String], dir: &Path) -> Result<TestProcess> {
     // `--parent-pid` makes the cluster exit with this process. It must precede `--`.
     let (command, rest) = args.split_at(1);
     let mut args = command.to_vec();
     args.push(format!("--parent-pid={}", std::process::id()));
     args.extend(rest.iter().cloned());
-    Process::start_as_given("local-cluster", binary, &args, &dir.join("local-cluster.log"))
+    TestProcess::start_with_exact_args("local-cluster", binary, &args, &dir.join("local-cluster.log"))
 }

@@ -28,7 +28,7 @@ pub struct ReadHistogram {
 /// Expands `(offset, length)` spans into bucket indices and pairs them with `counts`.
 pub(crate) fn buckets(
     spans: impl IntoIterator<Item = (i32, u32)>,
-    populations: impl IntoIterator<Item = f64>,
+    counts: impl IntoIterator<Item = f64>,
 ) -> Vec<(i32, f64)> {
     let mut next = 0;
     let indices = spans.into_iter().flat_map(|(offset, length)| {
@@ -36,7 +36,7 @@ pub(crate) fn buckets(
         next = first + length as i32;
         first..next
     });
-    indices.zip(populations).collect()
+    indices.zip(counts).collect()
 }
 
 impl From<Histogram> for ReadHistogram {

@@ -19,12 +19,12 @@ mod single;
 mod slow_link;
 mod wait;
 
-pub use client::{Answer, Client, http};
-pub use cluster::{LocalCluster, Member, Shape};
+pub use client::{HttpResponse, TestClient, http_client_builder};
+pub use cluster::{ClusterMember, ClusterTopology, LocalCluster};
 pub use ports::{free_base_port, free_ports};
-pub use process::Process;
+pub use process::TestProcess;
 pub use remote_write::{RemoteSeries, remote_write_body};
 pub use remote_write_v2::remote_write_v2_body;
-pub use single::{Single, SingleBuilder};
+pub use single::{SingleProcess, SingleProcessBuilder};
 pub use slow_link::SlowLink;
-pub use wait::{START_LIMIT, eventually};
+pub use wait::{START_TIMEOUT, eventually};

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_unavailable_while_one_of_its_blocks_is_reserved() {
+    fn rejects_range_that_overlaps_reserved_block() {
         let dir = tempfile::tempdir().unwrap();
         let reserve = |ports| try_reserve(dir.path(), ports).unwrap();
         let first = reserve(10_000..10_012).unwrap();

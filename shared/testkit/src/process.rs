@@ -12,20 +12,20 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 /// Number of bytes at the end of the log that are printed when a test fails.
-const SHOWN_LOG_BYTES: usize = 6_000;
+const LOG_TAIL_BYTES: usize = 6_000;
 
 /// A process that the test started, either directly or through a local cluster.
 #[derive(Debug)]
-pub struct Process {
+pub struct TestProcess {
     name: String,
     log: PathBuf,
     pid: Pid,
     /// `None` for a grandchild, which can be controlled only with signals.
     child: Option<Child>,
-    running: bool,
+    is_running: bool,
 }
 
-impl Process {
+impl TestProcess {
     /// Starts a Tricord process that exits when this process does. Its output is appended to `log`.
     ///
     /// # Errors
@@ -33,16 +33,16 @@ impl Process {
     pub fn start(name: &str, binary: &Path, args: &[String], log: &Path) -> Result<Self> {
         let mut args = args.to_vec();
         args.push(format!("--parent-pid={}", std::process::id()));
-        Self::start_as_given(name, binary, &args, log)
+        Self::start_with_exact_args(name, binary, &args, log)
     }
 
     /// Starts a program with exactly the given arguments. Its output is appended to `log`.
     ///
     /// # Errors
     /// Fails if the process cannot be started.
-    pub fn start_as_given(name: &str, binary: &Path, args: &[String], log: &Path) -> Result<Self> {
+    pub fn start_with_exact_args(name: &str, binary: &Path, args: &[String], log: &Path) -> Result<Self> {
         let open = || OpenOptions::new().create(true).append(true).open(log);
-        let file = open().with_context(|| format!("log {}", log.display()))?;
+        let file = open().with_context(|| format!("cannot open log {}", log.display()))?;
         let mut command = Command::new(binary);
         command.args(args);
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
@@ -51,8 +51,8 @@ impl Process {
             command.env_remove(variable);
         }
         let child = spawn(command).with_context(|| format!("cannot start {}", binary.display()))?;
-        let pid = Pid::from_raw(child.id().cast_signed()).context("a process without an id")?;
-        Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: Some(child), running: true })
+        let pid = Pid::from_raw(child.id().cast_signed()).context("child process has an invalid ID")?;
+        Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: Some(child), is_running: true })
     }
 
     /// Creates a handle for a process that another process started.
@@ -60,8 +60,9 @@ impl Process {
     /// # Errors
     /// Fails if `pid` is not a valid process ID.
     pub fn adopt(name: &str, pid: u32, log: &Path) -> Result<Self> {
-        let pid = Pid::from_raw(pid.cast_signed()).with_context(|| format!("{pid} is not a process id"))?;
-        Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: None, running: true })
+        let pid =
+            Pid::from_raw(pid.cast_signed()).with_context(|| format!("{pid} is not a valid process ID"))?;
+        Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: None, is_running: true })
     }
 
     /// Returns the process ID.
@@ -81,7 +82,8 @@ impl Process {
     /// # Errors
     /// Fails if the process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        kill_process(self.pid, signal).with_context(|| format!("signal {signal:?} to {}", self.name))
+        kill_process(self.pid, signal)
+            .with_context(|| format!("cannot send signal {signal:?} to {}", self.name))
     }
 
     /// Sends `SIGKILL` and waits for the process to exit.
@@ -90,7 +92,7 @@ impl Process {
     /// Fails if the process no longer exists or does not exit.
     pub async fn kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
-        self.wait_ended(Duration::from_secs(20)).await.map(|_| ())
+        self.wait_for_exit(Duration::from_secs(20)).await.map(|_| ())
     }
 
     /// Sends `SIGSTOP`. The process stops running, but its connections stay open.
@@ -114,25 +116,25 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the process no longer exists or does not exit within `timeout`.
-    pub async fn terminate(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
+    pub async fn terminate(&mut self, timeout: Duration) -> Result<Option<ExitStatus>> {
         self.signal(Signal::TERM)?;
-        self.wait_ended(limit).await
+        self.wait_for_exit(timeout).await
     }
 
     /// Returns whether the process has exited.
-    pub fn has_ended(&mut self) -> bool {
-        self.ended().is_some()
+    pub fn has_exited(&mut self) -> bool {
+        self.poll_exit().is_some()
     }
 
     /// Returns `Some` if the process has exited. The inner value is the exit status of a direct child.
-    fn ended(&mut self) -> Option<Option<ExitStatus>> {
-        let ended = match &mut self.child {
+    fn poll_exit(&mut self) -> Option<Option<ExitStatus>> {
+        let exit = match &mut self.child {
             Some(child) => child.try_wait().ok().flatten().map(Some),
             // A grandchild remains as a zombie until its parent reaps it.
             None => (test_kill_process(self.pid).is_err() || self.is_zombie()).then_some(None),
         };
-        self.running &= ended.is_none();
-        ended
+        self.is_running &= exit.is_none();
+        exit
     }
 
     /// Returns whether the process is a zombie with no running threads. A zombie keeps its ports until its
@@ -147,53 +149,53 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the process does not exit within `timeout`.
-    pub async fn wait_ended(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
-        let deadline = Instant::now() + limit;
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> Result<Option<ExitStatus>> {
+        let deadline = Instant::now() + timeout;
         loop {
-            if let Some(status) = self.ended() {
+            if let Some(status) = self.poll_exit() {
                 return Ok(status);
             }
             if Instant::now() > deadline {
-                bail!("{} did not end within {limit:?}", self.name);
+                bail!("{} did not exit within {timeout:?}", self.name);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-impl Drop for Process {
+impl Drop for TestProcess {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.log();
-            let from = log.len().saturating_sub(SHOWN_LOG_BYTES);
-            let tail = log.get(from..).unwrap_or(&log);
-            let _ = writeln!(std::io::stderr(), "--- the end of the log of {}\n{tail}\n---", self.name);
+            let tail_start = log.len().saturating_sub(LOG_TAIL_BYTES);
+            let tail = log.get(tail_start..).unwrap_or(&log);
+            let _ = writeln!(std::io::stderr(), "--- log tail of {}\n{tail}\n---", self.name);
         }
-        if let Some(child) = self.child.as_mut().filter(|_| self.running) {
+        if let Some(child) = self.child.as_mut().filter(|_| self.is_running) {
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-type Started = std::io::Result<Child>;
-type SpawnRequest = (Command, Sender<Started>);
+type SpawnResult = std::io::Result<Child>;
+type SpawnRequest = (Command, Sender<SpawnResult>);
 
 /// Spawns `command` from a thread that lives as long as this process. Children exit with the thread that
 /// spawned them, so that killing the tests leaves no orphans, and a test's own thread would exit too early.
-fn spawn(command: Command) -> Started {
+fn spawn(command: Command) -> SpawnResult {
     static SPAWNER: OnceLock<Mutex<Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
-        let (requests, taken) = channel::<SpawnRequest>();
+        let (requests, receiver) = channel::<SpawnRequest>();
         std::thread::spawn(move || {
-            for (mut command, answer) in taken {
-                let _ = answer.send(command.spawn());
+            for (mut command, reply) in receiver {
+                let _ = reply.send(command.spawn());
             }
         });
         Mutex::new(requests)
     });
-    let (answer, started) = channel();
-    let gone = || std::io::Error::other("the spawning thread is gone");
-    spawner.lock().map_err(|_| gone())?.send((command, answer)).map_err(|_| gone())?;
-    started.recv().map_err(|_| gone())?
+    let (reply, result) = channel();
+    let spawner_exited = || std::io::Error::other("the spawner thread has exited");
+    spawner.lock().map_err(|_| spawner_exited())?.send((command, reply)).map_err(|_| spawner_exited())?;
+    result.recv().map_err(|_| spawner_exited())?
 }

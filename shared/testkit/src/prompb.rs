@@ -2,7 +2,7 @@
 //! `prompb/types.proto`. Fields that are in a `oneof` or can be -0 are optional, because other fields are
 //! omitted when they are zero.
 
-#![allow(missing_docs, reason = "the fields are those of the protocol")]
+#![allow(missing_docs, reason = "the protocol defines these fields")]
 
 use anyhow::{Context, Result};
 use prost::Message;
@@ -20,7 +20,7 @@ impl WriteRequest {
     /// # Errors
     /// Fails if the request is too large for Snappy.
     pub fn body(&self) -> Result<Vec<u8>> {
-        compressed(&self.encode_to_vec())
+        snappy_compress(&self.encode_to_vec())
     }
 }
 
@@ -28,7 +28,7 @@ impl WriteRequest {
 ///
 /// # Errors
 /// Fails if the request is too large for Snappy.
-pub fn compressed(encoded: &[u8]) -> Result<Vec<u8>> {
+pub fn snappy_compress(encoded: &[u8]) -> Result<Vec<u8>> {
     snap::raw::Encoder::new().compress_vec(encoded).context("snappy")
 }
 

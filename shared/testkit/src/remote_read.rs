@@ -20,7 +20,7 @@ pub struct ReadRequest {
     pub queries: Vec<ReadQuery>,
     /// The accepted response types, in order of preference.
     #[prost(int32, repeated, tag = "2")]
-    pub accepted: Vec<i32>,
+    pub accepted_response_types: Vec<i32>,
 }
 
 /// One query of a request.
@@ -71,14 +71,14 @@ pub struct ReadHints {
 impl ReadQuery {
     /// Creates a query for all series of the metric `name`.
     #[must_use]
-    pub fn named(name: &str, start_ms: i64, end_ms: i64) -> Self {
+    pub fn for_metric(name: &str, start_ms: i64, end_ms: i64) -> Self {
         let matcher = ReadMatcher { op: 0, name: "__name__".to_owned(), value: name.to_owned() };
         Self { start_ms, end_ms, matchers: vec![matcher], hints: None }
     }
 
     /// Adds a label matcher.
     #[must_use]
-    pub fn and(mut self, op: i32, name: &str, value: &str) -> Self {
+    pub fn with_matcher(mut self, op: i32, name: &str, value: &str) -> Self {
         self.matchers.push(ReadMatcher { op, name: name.to_owned(), value: value.to_owned() });
         self
     }
@@ -88,8 +88,9 @@ impl ReadQuery {
 ///
 /// # Errors
 /// Fails if the request is too large for Snappy.
-pub fn remote_read_body(queries: &[ReadQuery], accepted: &[i32]) -> Result<Vec<u8>> {
-    let request = ReadRequest { queries: queries.to_vec(), accepted: accepted.to_vec() };
+pub fn remote_read_body(queries: &[ReadQuery], accepted_response_types: &[i32]) -> Result<Vec<u8>> {
+    let request =
+        ReadRequest { queries: queries.to_vec(), accepted_response_types: accepted_response_types.to_vec() };
     snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).context("snappy")
 }
 
@@ -105,7 +106,7 @@ pub struct ReadSeries {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Response {
+struct ReadResponse {
     #[prost(message, repeated, tag = "1")]
     results: Vec<QueryResult>,
 }
@@ -129,12 +130,12 @@ struct ChunkedSeries {
     #[prost(message, repeated, tag = "1")]
     labels: Vec<Label>,
     #[prost(message, repeated, tag = "2")]
-    chunks: Vec<Chunk>,
+    chunks: Vec<ReadChunk>,
 }
 
 /// An encoded chunk in a streamed response.
 #[derive(Clone, PartialEq, Message)]
-pub struct Chunk {
+pub struct ReadChunk {
     /// Timestamp of the first sample, in milliseconds.
     #[prost(int64, tag = "1")]
     pub min_ms: i64,
@@ -151,24 +152,24 @@ pub struct Chunk {
 
 /// A frame of a streamed response whose checksum has been verified.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Frame {
+pub struct ReadFrame {
     /// Index of the query that the frame belongs to.
     pub query_index: i64,
     /// Label names and values.
     pub labels: Vec<(String, String)>,
     /// The chunks of the series.
-    pub chunks: Vec<Chunk>,
+    pub chunks: Vec<ReadChunk>,
     /// Size of the encoded message in bytes.
     pub bytes: usize,
 }
 
-impl Frame {
+impl ReadFrame {
     /// Decodes the samples in the frame's XOR chunks.
     ///
     /// # Errors
     /// Fails if a chunk is malformed or its samples do not match its declared time range.
     pub fn floats(&self) -> Result<Vec<(i64, f64)>> {
-        self.decoded(1, chunks::floats)
+        self.decode_chunks(1, chunks::decode_floats)
     }
 
     /// Decodes the samples in the frame's float histogram chunks.
@@ -176,26 +177,29 @@ impl Frame {
     /// # Errors
     /// Same as [`ReadFrame::floats`].
     pub fn histograms(&self) -> Result<Vec<(i64, ReadHistogram)>> {
-        self.decoded(3, chunks::float_histograms)
+        self.decode_chunks(3, chunks::decode_float_histograms)
     }
 
-    fn decoded<T>(
+    fn decode_chunks<T>(
         &self,
         encoding: i32,
         decode: impl Fn(&[u8]) -> Result<Vec<(i64, T)>>,
     ) -> Result<Vec<(i64, T)>> {
-        let mut all = Vec::new();
+        let mut decoded_samples = Vec::new();
         for chunk in self.chunks.iter().filter(|chunk| chunk.encoding == encoding) {
             let samples = decode(&chunk.data)?;
-            let ends = (samples.first().map(|first| first.0), samples.last().map(|last| last.0));
-            ensure!(ends == (Some(chunk.min_ms), Some(chunk.max_ms)), "a chunk's times: {ends:?}");
-            all.extend(samples);
+            let time_range = (samples.first().map(|first| first.0), samples.last().map(|last| last.0));
+            ensure!(
+                time_range == (Some(chunk.min_ms), Some(chunk.max_ms)),
+                "sample time range {time_range:?} differs from the chunk's declared range"
+            );
+            decoded_samples.extend(samples);
         }
-        Ok(all)
+        Ok(decoded_samples)
     }
 }
 
-fn pairs(labels: Vec<Label>) -> Vec<(String, String)> {
+fn label_pairs(labels: Vec<Label>) -> Vec<(String, String)> {
     labels.into_iter().map(|label| (label.name, label.value)).collect()
 }
 
@@ -203,11 +207,11 @@ fn pairs(labels: Vec<Label>) -> Vec<(String, String)> {
 ///
 /// # Errors
 /// Fails if the body is not valid Snappy-compressed protobuf.
-pub fn samples(body: &[u8]) -> Result<Vec<Vec<ReadSeries>>> {
+pub fn decode_samples(body: &[u8]) -> Result<Vec<Vec<ReadSeries>>> {
     let bytes = snap::raw::Decoder::new().decompress_vec(body).context("snappy")?;
-    let response = Response::decode(bytes.as_slice()).context("the message")?;
+    let response = ReadResponse::decode(bytes.as_slice()).context("invalid response message")?;
     let series = |series: TimeSeries| ReadSeries {
-        labels: pairs(series.labels),
+        labels: label_pairs(series.labels),
         floats: series
             .samples
             .iter()
@@ -222,21 +226,21 @@ pub fn samples(body: &[u8]) -> Result<Vec<Vec<ReadSeries>>> {
 ///
 /// # Errors
 /// Fails if a frame is truncated, has an invalid checksum, or does not contain exactly one series.
-pub fn frames(mut body: &[u8]) -> Result<Vec<Frame>> {
+pub fn decode_frames(mut body: &[u8]) -> Result<Vec<ReadFrame>> {
     let mut frames = Vec::new();
     while !body.is_empty() {
-        let size = prost::encoding::decode_varint(&mut body).context("a frame's length")? as usize;
-        ensure!(body.len() >= 4 + size, "a frame is cut off");
-        let (sum, rest) = body.split_at(4);
+        let size = prost::encoding::decode_varint(&mut body).context("invalid frame length")? as usize;
+        ensure!(body.len() >= 4 + size, "truncated frame");
+        let (checksum, rest) = body.split_at(4);
         let (message, rest) = rest.split_at(size);
-        ensure!(crc32c::crc32c(message).to_be_bytes() == sum, "a frame's checksum is wrong");
+        ensure!(crc32c::crc32c(message).to_be_bytes() == checksum, "frame checksum mismatch");
         body = rest;
-        let response = ChunkedResponse::decode(message).context("a frame's message")?;
+        let response = ChunkedResponse::decode(message).context("invalid frame message")?;
         let [series] = <[ChunkedSeries; 1]>::try_from(response.series)
-            .map_err(|series| anyhow::anyhow!("{} series in a frame", series.len()))?;
-        frames.push(Frame {
+            .map_err(|series| anyhow::anyhow!("expected one series per frame, got {}", series.len()))?;
+        frames.push(ReadFrame {
             query_index: response.query_index,
-            labels: pairs(series.labels),
+            labels: label_pairs(series.labels),
             chunks: series.chunks,
             bytes: size,
         });
@@ -245,7 +249,7 @@ pub fn frames(mut body: &[u8]) -> Result<Vec<Frame>> {
 }
 
 /// Groups consecutive buckets into spans.
-fn spans(buckets: &[(i32, f64)]) -> Vec<Span> {
+fn to_spans(buckets: &[(i32, f64)]) -> Vec<Span> {
     let (mut spans, mut end) = (Vec::<Span>::new(), 0);
     for (index, _) in buckets {
         match spans.last_mut() {
@@ -262,27 +266,27 @@ fn spans(buckets: &[(i32, f64)]) -> Vec<Span> {
 /// # Errors
 /// Fails if the request is too large for Snappy.
 pub fn write_body(series: &[ReadSeries]) -> Result<Vec<u8>> {
-    let populations = |buckets: &[(i32, f64)]| buckets.iter().map(|(_, population)| *population).collect();
+    let counts = |buckets: &[(i32, f64)]| buckets.iter().map(|(_, count)| *count).collect();
     let histogram = |(t_ms, h): &(i64, ReadHistogram)| Histogram {
         count_float: Some(h.count),
         sum: Some(h.sum),
         schema: h.schema,
         zero_threshold: h.zero_threshold,
         zero_count_float: Some(h.zero_count),
-        negative_spans: spans(&h.negative),
-        negative_counts: populations(&h.negative),
-        positive_spans: spans(&h.positive),
-        positive_counts: populations(&h.positive),
+        negative_spans: to_spans(&h.negative),
+        negative_counts: counts(&h.negative),
+        positive_spans: to_spans(&h.positive),
+        positive_counts: counts(&h.positive),
         reset_hint: h.hint,
         timestamp: *t_ms,
         custom_values: h.custom_values.clone(),
         ..Histogram::default()
     };
-    let one = |series: &ReadSeries| TimeSeries {
+    let to_proto = |series: &ReadSeries| TimeSeries {
         labels: series.labels.iter().map(|(name, value)| Label::new(name, value)).collect(),
         samples: series.floats.iter().map(|(t_ms, value)| Sample::new(*t_ms, *value)).collect(),
         exemplars: Vec::new(),
         histograms: series.histograms.iter().map(histogram).collect(),
     };
-    WriteRequest { timeseries: series.iter().map(one).collect() }.body()
+    WriteRequest { timeseries: series.iter().map(to_proto).collect() }.body()
 }

@@ -17,15 +17,15 @@ impl RemoteSeries {
     /// Creates a series of the metric `name` with additional `labels` and no samples.
     #[must_use]
     pub fn new(name: &str, labels: &[(&str, &str)]) -> Self {
-        let mut all = vec![("__name__".to_owned(), name.to_owned())];
-        all.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        all.sort();
-        Self { labels: all, samples: Vec::new() }
+        let mut pairs = vec![("__name__".to_owned(), name.to_owned())];
+        pairs.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        pairs.sort();
+        Self { labels: pairs, samples: Vec::new() }
     }
 
     /// Appends a sample.
     #[must_use]
-    pub fn at(mut self, time_ms: i64, value: f64) -> Self {
+    pub fn with_sample(mut self, time_ms: i64, value: f64) -> Self {
         self.samples.push((time_ms, value));
         self
     }

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use anyhow::Result;
 use prost::Message;
-use tricord_model::{BucketSpan, FloatHistogram, Labels, Points, Value};
+use tricord_model::{BucketSpan, FloatHistogram, Labels, SampleValue, SeriesPoints};
 
-use crate::prompb::{Histogram, Sample, Span, compressed};
+use crate::prompb::{Histogram, Sample, Span, snappy_compress};
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
@@ -27,20 +27,20 @@ struct TimeSeries {
 }
 
 /// The interned strings of a request. The first symbol is the empty string.
-struct Symbols {
-    texts: Vec<String>,
-    known: HashMap<String, u32>,
+struct SymbolTable {
+    strings: Vec<String>,
+    indices: HashMap<String, u32>,
 }
 
-impl Symbols {
+impl SymbolTable {
     fn new() -> Self {
-        Self { texts: vec![String::new()], known: HashMap::from([(String::new(), 0)]) }
+        Self { strings: vec![String::new()], indices: HashMap::from([(String::new(), 0)]) }
     }
 
-    fn reference(&mut self, text: &str) -> u32 {
-        *self.known.entry(text.to_owned()).or_insert_with(|| {
-            self.texts.push(text.to_owned());
-            self.texts.len() as u32 - 1
+    fn intern(&mut self, text: &str) -> u32 {
+        *self.indices.entry(text.to_owned()).or_insert_with(|| {
+            self.strings.push(text.to_owned());
+            self.strings.len() as u32 - 1
         })
     }
 }
@@ -51,24 +51,25 @@ impl Symbols {
 ///
 /// # Errors
 /// Fails if the request is too large for Snappy.
-pub fn remote_write_v2_body(series: &[(Labels, Points)]) -> Result<Vec<u8>> {
-    let mut symbols = Symbols::new();
+pub fn remote_write_v2_body(series: &[(Labels, SeriesPoints)]) -> Result<Vec<u8>> {
+    let mut symbols = SymbolTable::new();
     let mut timeseries = Vec::new();
     for (labels, points) in series {
-        let labels_refs: Vec<u32> = labels
-            .iter()
-            .flat_map(|(name, value)| [name, value])
-            .map(|text| symbols.reference(text))
-            .collect();
+        let labels_refs: Vec<u32> =
+            labels.iter().flat_map(|(name, value)| [name, value]).map(|text| symbols.intern(text)).collect();
         let (mut samples, mut histograms) = (Vec::new(), Vec::new());
         for sample in points.iter() {
             let (timestamp, start_timestamp) = (sample.t_ms, sample.start_ms);
             match sample.value {
-                Value::Float(value) => {
+                SampleValue::Float(value) => {
                     samples.push(Sample { value: Some(value), timestamp, start_timestamp });
                 }
-                Value::Histogram(histogram) => {
-                    histograms.push(Histogram { timestamp, start_timestamp, ..message(&histogram) });
+                SampleValue::Histogram(histogram) => {
+                    histograms.push(Histogram {
+                        timestamp,
+                        start_timestamp,
+                        ..histogram_to_proto(&histogram)
+                    });
                 }
             }
         }
@@ -78,15 +79,15 @@ pub fn remote_write_v2_body(series: &[(Labels, Points)]) -> Result<Vec<u8>> {
             }
         }
     }
-    let request = Request { symbols: symbols.texts, timeseries };
-    compressed(&request.encode_to_vec())
+    let request = Request { symbols: symbols.strings, timeseries };
+    snappy_compress(&request.encode_to_vec())
 }
 
-fn message(histogram: &FloatHistogram) -> Histogram {
+fn histogram_to_proto(histogram: &FloatHistogram) -> Histogram {
     let spans = |spans: &[BucketSpan]| {
         spans.iter().map(|span| Span { offset: span.offset, length: span.length }).collect()
     };
-    let start = Histogram {
+    let base = Histogram {
         sum: Some(histogram.sum),
         schema: histogram.schema,
         zero_threshold: histogram.zero_threshold,
@@ -96,13 +97,13 @@ fn message(histogram: &FloatHistogram) -> Histogram {
         custom_values: histogram.custom_values.clone(),
         ..Histogram::default()
     };
-    if is_whole(histogram) {
+    if is_integer_histogram(histogram) {
         return Histogram {
             count_int: Some(histogram.count as u64),
             zero_count_int: Some(histogram.zero_count as u64),
             negative_deltas: deltas(&histogram.negative_buckets),
             positive_deltas: deltas(&histogram.positive_buckets),
-            ..start
+            ..base
         };
     }
     Histogram {
@@ -110,27 +111,29 @@ fn message(histogram: &FloatHistogram) -> Histogram {
         zero_count_float: Some(histogram.zero_count),
         negative_counts: histogram.negative_buckets.clone(),
         positive_counts: histogram.positive_buckets.clone(),
-        ..start
+        ..base
     }
 }
 
 /// Returns whether the bucket counts are integers that sum to the total count, as an integer histogram
 /// requires.
-fn is_whole(histogram: &FloatHistogram) -> bool {
+fn is_integer_histogram(histogram: &FloatHistogram) -> bool {
     let buckets = histogram.positive_buckets.iter().chain(&histogram.negative_buckets);
-    let mut all = buckets.chain([&histogram.zero_count]);
-    let fits = |population: &f64| population.fract() == 0.0 && (0.0..1e15).contains(population);
-    fits(&histogram.count) && all.clone().all(fits) && all.by_ref().sum::<f64>() == histogram.count
+    let mut counts = buckets.chain([&histogram.zero_count]);
+    let is_integer = |count: &f64| count.fract() == 0.0 && (0.0..1e15).contains(count);
+    is_integer(&histogram.count)
+        && counts.clone().all(is_integer)
+        && counts.by_ref().sum::<f64>() == histogram.count
 }
 
 /// Delta-encodes bucket counts.
-fn deltas(populations: &[f64]) -> Vec<i64> {
-    let mut before = 0;
-    let difference = |population: &f64| {
-        let now = *population as i64;
-        let delta = now - before;
-        before = now;
+fn deltas(counts: &[f64]) -> Vec<i64> {
+    let mut previous = 0;
+    let difference = |count: &f64| {
+        let current = *count as i64;
+        let delta = current - previous;
+        previous = current;
         delta
     };
-    populations.iter().map(difference).collect()
+    counts.iter().map(difference).collect()
 }

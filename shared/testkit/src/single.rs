@@ -7,19 +7,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::ports::free_ports;
-use crate::process::Process;
-use crate::wait::{START_LIMIT, eventually};
+use crate::process::TestProcess;
+use crate::wait::{START_TIMEOUT, eventually};
 
 /// Builder for a [`SingleProcess`].
 #[derive(Debug)]
-pub struct SingleBuilder {
+pub struct SingleProcessBuilder {
     binary: PathBuf,
     flags: Vec<String>,
 }
 
-impl SingleBuilder {
+impl SingleProcessBuilder {
     /// Adds command-line flags, such as `["--retention=1h"]`.
     #[must_use]
     pub fn flags<T: Into<String>>(mut self, flags: impl IntoIterator<Item = T>) -> Self {
@@ -31,16 +31,16 @@ impl SingleBuilder {
     ///
     /// # Errors
     /// Fails if the process exits or is not ready in time. The error includes its log.
-    pub async fn start(self) -> Result<Single> {
-        let dir = TempDir::new().context("a folder for the test")?;
-        let ports = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
-        let names = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
+    pub async fn start(self) -> Result<SingleProcess> {
+        let dir = TempDir::new().context("cannot create a temporary directory")?;
+        let addresses = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
+        let listen_flags = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
         let mut args = vec!["all".to_owned(), format!("--data-dir={}", dir.path().join("data").display())];
-        args.extend(names.iter().zip(&ports).map(|(name, address)| format!("{name}={address}")));
+        args.extend(listen_flags.iter().zip(&addresses).map(|(name, address)| format!("{name}={address}")));
         args.extend(self.flags);
         let log = dir.path().join("tricord.log");
-        let process = Process::start("tricord", &self.binary, &args, &log)?;
-        let mut single = Single { dir, binary: self.binary, args, ports, process };
+        let process = TestProcess::start("tricord", &self.binary, &args, &log)?;
+        let mut single = SingleProcess { dir, binary: self.binary, args, addresses, process };
         single.wait_ready().await?;
         Ok(single)
     }
@@ -48,21 +48,21 @@ impl SingleBuilder {
 
 /// A running `tricord` process with a temporary directory, which is deleted on drop.
 #[derive(Debug)]
-pub struct Single {
+pub struct SingleProcess {
     // Declared before `dir`, so that the process is killed before its files are deleted.
-    process: Process,
+    process: TestProcess,
     binary: PathBuf,
     args: Vec<String>,
     /// The listen addresses, in the order HTTP, OTLP gRPC, OTLP HTTP and internal RPC.
-    ports: [String; 4],
+    addresses: [String; 4],
     dir: TempDir,
 }
 
-impl Single {
+impl SingleProcess {
     /// Returns a builder for a process with extra flags. Self-monitoring is off unless a flag enables it.
     #[must_use]
-    pub fn builder(binary: impl Into<PathBuf>) -> SingleBuilder {
-        SingleBuilder { binary: binary.into(), flags: vec!["--own-telemetry=false".to_owned()] }
+    pub fn builder(binary: impl Into<PathBuf>) -> SingleProcessBuilder {
+        SingleProcessBuilder { binary: binary.into(), flags: vec!["--own-telemetry=false".to_owned()] }
     }
 
     /// Starts a process with the default settings and waits until it is ready.
@@ -76,31 +76,31 @@ impl Single {
     /// Returns the `host:port` of the HTTP listener.
     #[must_use]
     pub fn http(&self) -> &str {
-        &self.ports[0]
+        &self.addresses[0]
     }
 
     /// Returns the `host:port` of the OTLP gRPC listener.
     #[must_use]
     pub fn otlp_grpc(&self) -> &str {
-        &self.ports[1]
+        &self.addresses[1]
     }
 
     /// Returns the `host:port` of the OTLP HTTP listener.
     #[must_use]
     pub fn otlp_http(&self) -> &str {
-        &self.ports[2]
+        &self.addresses[2]
     }
 
     /// Returns the `host:port` of the internal RPC listener, which other roles and `tricord cluster` use.
     #[must_use]
     pub fn rpc(&self) -> &str {
-        &self.ports[3]
+        &self.addresses[3]
     }
 
     /// Returns a client for the HTTP listener.
     #[must_use]
-    pub fn client(&self) -> Client {
-        Client::new(self.http())
+    pub fn client(&self) -> TestClient {
+        TestClient::new(self.http())
     }
 
     /// Returns the data directory.
@@ -116,7 +116,7 @@ impl Single {
     }
 
     /// Returns the process, for example to send it signals.
-    pub fn process(&mut self) -> &mut Process {
+    pub fn process(&mut self) -> &mut TestProcess {
         &mut self.process
     }
 
@@ -139,7 +139,10 @@ impl Single {
     /// # Errors
     /// Fails if the process no longer exists or the shutdown takes longer than a minute.
     pub async fn terminate(&mut self) -> Result<ExitStatus> {
-        self.process.terminate(Duration::from_secs(60)).await?.context("an own child has an exit status")
+        self.process
+            .terminate(Duration::from_secs(60))
+            .await?
+            .context("missing exit status of a direct child")
     }
 
     /// Restarts the stopped process with the same flags, ports and data, and waits until it is ready.
@@ -157,19 +160,21 @@ impl Single {
     pub async fn restart_with(&mut self, flags: &[&str]) -> Result<()> {
         self.args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let log = self.dir.path().join("tricord.log");
-        self.process = Process::start("tricord", &self.binary, &self.args, &log)?;
+        self.process = TestProcess::start("tricord", &self.binary, &self.args, &log)?;
         self.wait_ready().await
     }
 
     async fn wait_ready(&mut self) -> Result<()> {
         let client = self.client();
-        let deadline = std::time::Instant::now() + START_LIMIT;
+        let deadline = std::time::Instant::now() + START_TIMEOUT;
         loop {
             // Poll in short rounds, so that an early exit is detected before the deadline.
             let ready = eventually(Duration::from_secs(1), || client.ready()).await;
             match ready {
                 Ok(()) => return Ok(()),
-                Err(_) if self.process.has_ended() => bail!("tricord ended at its start:\n{}", self.log()),
+                Err(_) if self.process.has_exited() => {
+                    bail!("tricord exited during startup:\n{}", self.log())
+                }
                 Err(error) if std::time::Instant::now() > deadline => {
                     return Err(error.context(format!("tricord is not ready; its log:\n{}", self.log())));
                 }

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 /// Maximum number of chunks in flight in one direction of a connection. Reading pauses when the buffer is
 /// full.
-const PIECES: usize = 1024;
-const PIECE_BYTES: usize = 16 << 10;
+const MAX_BUFFERED_CHUNKS: usize = 1024;
+const MAX_CHUNK_BYTES: usize = 16 << 10;
 
 /// A TCP proxy with an adjustable delay.
 #[derive(Debug)]
 pub struct SlowLink {
     address: String,
-    held_back_ms: Arc<AtomicU64>,
+    delay_ms: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
@@ -29,17 +29,17 @@ impl SlowLink {
     ///
     /// # Errors
     /// Fails if no port can be bound.
-    pub async fn to(target: &str) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a link")?;
+    pub async fn start(target: &str) -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.context("cannot bind the proxy's port")?;
         let address = listener.local_addr()?.to_string();
-        let held_back_ms = Arc::new(AtomicU64::new(0));
-        let (target, delay) = (target.to_owned(), Arc::clone(&held_back_ms));
+        let delay_ms = Arc::new(AtomicU64::new(0));
+        let (target, delay) = (target.to_owned(), Arc::clone(&delay_ms));
         let task = tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(join(near, target.clone(), Arc::clone(&delay)));
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(proxy_connection(client, target.clone(), Arc::clone(&delay)));
             }
         });
-        Ok(Self { address, held_back_ms, task })
+        Ok(Self { address, delay_ms, task })
     }
 
     /// Returns the proxy's listen address.
@@ -49,8 +49,8 @@ impl SlowLink {
     }
 
     /// Sets the delay that is added in each direction.
-    pub fn hold_back(&self, by: Duration) {
-        self.held_back_ms.store(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub fn set_delay(&self, delay: Duration) {
+        self.delay_ms.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 }
 
@@ -61,35 +61,40 @@ impl Drop for SlowLink {
 }
 
 /// Connects to `target` and forwards data in both directions until either side closes.
-async fn join(near: TcpStream, target: String, delay: Arc<AtomicU64>) {
-    let Ok(far) = TcpStream::connect(&target).await else { return };
-    let _ = (near.set_nodelay(true), far.set_nodelay(true));
-    let ((near_reads, near_writes), (far_reads, far_writes)) = (near.into_split(), far.into_split());
+async fn proxy_connection(client: TcpStream, target: String, delay: Arc<AtomicU64>) {
+    let Ok(server) = TcpStream::connect(&target).await else { return };
+    let _ = (client.set_nodelay(true), server.set_nodelay(true));
+    let ((client_reader, client_writer), (server_reader, server_writer)) =
+        (client.into_split(), server.into_split());
     tokio::select! {
-        () = forward(near_reads, far_writes, Arc::clone(&delay)) => {}
-        () = forward(far_reads, near_writes, delay) => {}
+        () = forward(client_reader, server_writer, Arc::clone(&delay)) => {}
+        () = forward(server_reader, client_writer, delay) => {}
     }
 }
 
-async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, delay: Arc<AtomicU64>) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES);
+async fn forward(
+    mut reader: impl AsyncRead + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
+    delay: Arc<AtomicU64>,
+) {
+    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_BUFFERED_CHUNKS);
     let read = async move {
         loop {
-            let mut piece = vec![0; PIECE_BYTES];
-            match from.read(&mut piece).await {
+            let mut chunk = vec![0; MAX_CHUNK_BYTES];
+            match reader.read(&mut chunk).await {
                 Ok(0) | Err(_) => return,
-                Ok(count) => piece.truncate(count),
+                Ok(count) => chunk.truncate(count),
             }
             let due = Instant::now() + Duration::from_millis(delay.load(Ordering::Relaxed));
-            if sender.send((due, piece)).await.is_err() {
+            if sender.send((due, chunk)).await.is_err() {
                 return;
             }
         }
     };
     let write = async move {
-        while let Some((due, piece)) = pieces.recv().await {
+        while let Some((due, chunk)) = chunks.recv().await {
             tokio::time::sleep_until(due).await;
-            if to.write_all(&piece).await.is_err() {
+            if writer.write_all(&chunk).await.is_err() {
                 return;
             }
         }

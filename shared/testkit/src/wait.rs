@@ -6,25 +6,25 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 /// Timeout for process startup, sized for a busy machine.
-pub const START_LIMIT: Duration = Duration::from_secs(90);
+pub const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Calls `attempt` repeatedly until it succeeds, and returns its value.
 ///
 /// # Errors
 /// The last error if `timeout` elapses.
-pub async fn eventually<T, F, Asked>(limit: Duration, mut ask: F) -> Result<T>
+pub async fn eventually<T, F, Fut>(timeout: Duration, mut attempt: F) -> Result<T>
 where
-    F: FnMut() -> Asked,
-    Asked: Future<Output = Result<T>>,
+    F: FnMut() -> Fut,
+    Fut: Future<Output = Result<T>>,
 {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
-        let error = match ask().await {
-            Ok(answer) => return Ok(answer),
+        let error = match attempt().await {
+            Ok(value) => return Ok(value),
             Err(error) => error,
         };
         if Instant::now() >= deadline {
-            bail!("not within {limit:?}: {error:#}");
+            bail!("timeout after {timeout:?}: {error:#}");
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -7,76 +7,83 @@ use crate::ast::{Attribute, Expr, Metric, MetricFunction, Scope, Spans, Stage};
 
 /// Returns the attributes that the stages reference, excluding those computed from the entire trace.
 #[must_use]
-pub fn of_stages(stages: &[Stage]) -> BTreeSet<Attribute> {
-    let mut asked = BTreeSet::new();
-    add_stages(stages, &mut asked);
-    asked
+pub fn stage_attributes(stages: &[Stage]) -> BTreeSet<Attribute> {
+    let mut referenced = BTreeSet::new();
+    add_stages(stages, &mut referenced);
+    referenced
 }
 
 /// Returns the attributes that a metrics query references, or `None` if it needs all attributes, as
 /// `compare()` does.
 #[must_use]
-pub fn of_metric(metric: &Metric) -> Option<BTreeSet<Attribute>> {
-    let mut asked = of_stages(&metric.spans);
-    metric.by.iter().for_each(|attribute| add(attribute, &mut asked));
+pub fn metric_attributes(metric: &Metric) -> Option<BTreeSet<Attribute>> {
+    let mut referenced = stage_attributes(&metric.spans);
+    metric.by.iter().for_each(|attribute| add_attribute(attribute, &mut referenced));
     match &metric.function {
         MetricFunction::Rate | MetricFunction::CountOverTime => {}
-        MetricFunction::SumOverTime(of)
-        | MetricFunction::AvgOverTime(of)
-        | MetricFunction::MinOverTime(of)
-        | MetricFunction::MaxOverTime(of)
-        | MetricFunction::QuantileOverTime(of, _)
-        | MetricFunction::HistogramOverTime(of) => add(of, &mut asked),
+        MetricFunction::SumOverTime(operand)
+        | MetricFunction::AvgOverTime(operand)
+        | MetricFunction::MinOverTime(operand)
+        | MetricFunction::MaxOverTime(operand)
+        | MetricFunction::QuantileOverTime(operand, _)
+        | MetricFunction::HistogramOverTime(operand) => add_attribute(operand, &mut referenced),
         MetricFunction::Compare(_) => return None,
     }
-    Some(asked)
+    Some(referenced)
 }
 
-fn add(attribute: &Attribute, asked: &mut BTreeSet<Attribute>) {
+fn add_attribute(attribute: &Attribute, referenced: &mut BTreeSet<Attribute>) {
     match attribute {
-        Attribute::OfParent(of) => add(of, asked),
+        Attribute::OfParent(operand) => add_attribute(operand, referenced),
         Attribute::Named(Scope::Any, name) => {
             // Responses include the scope in which an unscoped attribute was found.
-            asked.extend([Scope::Span, Scope::Resource].map(|scope| Attribute::Named(scope, name.clone())));
+            referenced
+                .extend([Scope::Span, Scope::Resource].map(|scope| Attribute::Named(scope, name.clone())));
         }
         _ => {}
     }
     if !attribute.is_of_trace() {
-        asked.insert(attribute.clone());
+        referenced.insert(attribute.clone());
     }
 }
 
-fn add_stages(stages: &[Stage], asked: &mut BTreeSet<Attribute>) {
+fn add_stages(stages: &[Stage], referenced: &mut BTreeSet<Attribute>) {
     for stage in stages {
         match stage {
-            Stage::Spans(spans) => add_spans(spans, asked),
-            Stage::Aggregate(aggregate) => aggregate.of.iter().for_each(|of| add_expr(of, asked)),
-            Stage::Group(of) => add_expr(of, asked),
+            Stage::Spans(spans) => add_spans(spans, referenced),
+            Stage::Aggregate(aggregate) => {
+                aggregate.of.iter().for_each(|operand| add_expr(operand, referenced))
+            }
+            Stage::Group(operand) => add_expr(operand, referenced),
             Stage::Coalesce => {}
-            Stage::Select(attributes) => attributes.iter().for_each(|attribute| add(attribute, asked)),
+            Stage::Select(attributes) => {
+                attributes.iter().for_each(|attribute| add_attribute(attribute, referenced))
+            }
         }
     }
 }
 
-fn add_spans(spans: &Spans, asked: &mut BTreeSet<Attribute>) {
+fn add_spans(spans: &Spans, referenced: &mut BTreeSet<Attribute>) {
     match spans {
-        Spans::Filter(expr) => add_expr(expr, asked),
-        Spans::Pipeline(stages) => add_stages(stages, asked),
+        Spans::Filter(expr) => add_expr(expr, referenced),
+        Spans::Pipeline(stages) => add_stages(stages, referenced),
         Spans::Binary(_, left, right) => {
-            add_spans(left, asked);
-            add_spans(right, asked);
+            add_spans(left, referenced);
+            add_spans(right, referenced);
         }
     }
 }
 
-fn add_expr(expr: &Expr, asked: &mut BTreeSet<Attribute>) {
+fn add_expr(expr: &Expr, referenced: &mut BTreeSet<Attribute>) {
     match expr {
         Expr::Value(_) => {}
-        Expr::Attribute(attribute) => add(attribute, asked),
-        Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, _) | Expr::OfOne(_, of) => add_expr(of, asked),
+        Expr::Attribute(attribute) => add_attribute(attribute, referenced),
+        Expr::Not(operand) | Expr::Minus(operand) | Expr::Exists(operand, _) | Expr::OfOne(_, operand) => {
+            add_expr(operand, referenced)
+        }
         Expr::Binary(_, left, right) => {
-            add_expr(left, asked);
-            add_expr(right, asked);
+            add_expr(left, referenced);
+            add_expr(right, referenced);
         }
     }
 }
@@ -86,25 +93,25 @@ mod tests {
     use super::*;
     use crate::ast::{Body, Series};
 
-    fn asked(text: &str) -> Option<Vec<String>> {
-        let asked = match crate::parse(text).unwrap().body {
-            Body::Spans(stages) => Some(of_stages(&stages)),
-            Body::Series(Series::Of(metric)) => of_metric(&metric),
+    fn attributes_of(text: &str) -> Option<Vec<String>> {
+        let referenced = match crate::parse(text).unwrap().body {
+            Body::Spans(stages) => Some(stage_attributes(&stages)),
+            Body::Series(Series::Of(metric)) => metric_attributes(&metric),
             Body::Series(_) => None,
         };
-        asked.map(|asked| asked.iter().map(ToString::to_string).collect())
+        referenced.map(|referenced| referenced.iter().map(ToString::to_string).collect())
     }
 
     #[test]
-    fn whatever_a_query_names_is_asked() {
+    fn collects_all_referenced_attributes() {
         let check = |text: &str, expected: &[&str]| {
-            assert_eq!(asked(text).unwrap(), expected, "{text}");
+            assert_eq!(attributes_of(text).unwrap(), expected, "{text}");
         };
         check("{ name = \"a\" && traceDuration > 1s } >> { !(event.b = 1) }", &["name", "event.b"]);
         check("{ .a = nil }", &[".a", "span.a", "resource.a"]);
         check("({} | avg(span.a + 1) > 2) || {} | by(kind) | select(status)", &["status", "kind", "span.a"]);
         check("{ parent.span.a = 1 }", &["span.a"]);
         check("{} | sum_over_time(span.b) by(resource.a)", &["span.b", "resource.a"]);
-        assert_eq!(asked("{} | compare({ .a = 1 })"), None);
+        assert_eq!(attributes_of("{} | compare({ .a = 1 })"), None);
     }
 }

@@ -39,7 +39,7 @@ pub enum Stage {
     Aggregate(Aggregate),
     /// `by(…)`: splits each spanset by the value of an expression.
     Group(Expr),
-    /// `coalesce()`: merges all spansets of a trace into one.
+    /// `coalesce_buckets()`: merges all spansets of a trace into one.
     Coalesce,
     /// `select(…)`: adds attributes to the response.
     Select(Vec<Attribute>),
@@ -64,7 +64,7 @@ pub enum SpansOp {
     /// `||`: the union of both sides.
     Or,
     /// A structural operator, which matches spans by their position in the trace tree.
-    Structure(Relation, Form),
+    Structure(Relation, StructuralResult),
 }
 
 /// The relation of a right-hand span to a left-hand span in a structural operator.
@@ -84,7 +84,7 @@ pub enum Relation {
 
 /// Selects which spans a structural operator returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum StructuralResult {
     /// The right-hand spans that are related to a left-hand span.
     Right,
     /// `!` prefix: the right-hand spans that are not related to any left-hand span.
@@ -92,6 +92,10 @@ pub enum Form {
     /// `&` prefix: the related spans of both sides.
     Both,
 }
+
+/// The former name of [`StructuralResult`].
+#[deprecated(note = "renamed to `StructuralResult`")]
+pub type Form = StructuralResult;
 
 /// An aggregate filter such as `avg(duration) > 2s`.
 #[derive(Clone, Debug, PartialEq)]
@@ -170,7 +174,7 @@ pub enum Scope {
 
 /// A built-in field of a span or of its trace, events, links, resource or instrumentation scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "they are what they are called")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Intrinsic {
     Duration,
     Name,
@@ -208,7 +212,7 @@ pub enum Series {
     /// A metrics function over the spans of a pipeline.
     Of(Box<Metric>),
     /// A second-stage operation such as `topk(3)`, applied to the resulting series.
-    Second(Box<Self>, Second),
+    Second(Box<Self>, SecondStage),
     /// Pointwise arithmetic on two expressions.
     Binary(Op, Box<Self>, Box<Self>),
     /// A number literal.
@@ -221,7 +225,7 @@ impl Series {
     pub fn metrics(&self) -> Vec<&Metric> {
         match self {
             Self::Of(metric) => vec![metric],
-            Self::Second(of, _) => of.metrics(),
+            Self::Second(inner, _) => inner.metrics(),
             Self::Binary(_, left, right) => [left.metrics(), right.metrics()].concat(),
             Self::Number(_) => Vec::new(),
         }
@@ -229,10 +233,10 @@ impl Series {
 }
 
 /// Prefix of attributes that refer to the parent span.
-pub(crate) const PARENT: &str = "parent.";
+pub(crate) const PARENT_PREFIX: &str = "parent.";
 
 /// Returns whether `c` ends an unquoted attribute name.
-pub(crate) fn ends_name(c: char) -> bool {
+pub(crate) fn is_name_terminator(c: char) -> bool {
     c.is_whitespace() || "{}()=~!<>&|^,".contains(c)
 }
 
@@ -284,7 +288,7 @@ pub struct Compare {
 
 /// An operation on the series that a metrics function returns.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Second {
+pub enum SecondStage {
     /// Keeps the `k` largest values at each step.
     TopK(usize),
     /// Keeps the `k` smallest values at each step.
@@ -292,6 +296,10 @@ pub enum Second {
     /// Keeps the points that satisfy a comparison with a number.
     Filter(Op, f64),
 }
+
+/// The former name of [`SecondStage`].
+#[deprecated(note = "renamed to `SecondStage`")]
+pub type Second = SecondStage;
 
 impl Intrinsic {
     /// Every intrinsic with its canonical name and its alternative name, which is empty if there is none.
@@ -340,7 +348,9 @@ impl Intrinsic {
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let mut names = Self::NAMES.iter();
-        names.find(|(_, first, second)| *first == name || *second == name).map(|(field, ..)| *field)
+        names
+            .find(|(_, short_name, scoped_name)| *short_name == name || *scoped_name == name)
+            .map(|(field, ..)| *field)
     }
 
     /// Returns the canonical name, which responses use.
@@ -373,7 +383,9 @@ impl Attribute {
     #[must_use]
     pub fn label(&self) -> String {
         match self {
-            Self::Named(scope, name) if !name.contains(ends_name) => format!("{}{name}", scope.prefix()),
+            Self::Named(scope, name) if !name.contains(is_name_terminator) => {
+                format!("{}{name}", scope.prefix())
+            }
             _ => self.to_string(),
         }
     }

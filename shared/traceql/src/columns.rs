@@ -4,42 +4,42 @@
 use std::collections::BTreeSet;
 
 use crate::ast::{Attribute, Intrinsic, Scope};
-use crate::filter::{Filter, Node, Place};
-use crate::rows::Rows;
-use crate::spans::{Head, Spans, Values};
+use crate::filter::{EvalContext, FilterNode, SpanFilter};
+use crate::rows::RowSet;
+use crate::spans::{AttributeValues, SpanHeader, SpanSource};
 use crate::value::Value;
 
 /// The dictionary-encoded values of one attribute, with one row per span.
 #[derive(Clone, Debug, Default)]
-pub struct Column {
+pub struct DictionaryColumn {
     /// For each row, the index of its value in `values`.
     pub codes: Vec<u32>,
     /// The dictionary. It may contain duplicates.
-    pub values: Vec<Values<'static>>,
+    pub values: Vec<AttributeValues<'static>>,
 }
 
 /// Columnar access to a batch of spans.
-pub trait Columns {
+pub trait SpanColumns {
     /// The error returned if a column cannot be read.
     type Error;
 
     /// Returns the number of rows.
-    fn count(&self) -> usize;
+    fn row_count(&self) -> usize;
 
     /// Returns the column of an attribute, or `None` if the attribute is not available as a column.
     ///
     /// # Errors
     /// Fails if the column is corrupt.
-    fn column(&mut self, attribute: &Attribute) -> Result<Option<Column>, Self::Error>;
+    fn column(&mut self, attribute: &Attribute) -> Result<Option<DictionaryColumn>, Self::Error>;
 
     /// Returns the rows of the spans that have no parent.
-    fn roots(&self) -> Rows;
+    fn roots(&self) -> RowSet;
 
     /// Returns the duration of each span in nanoseconds.
     fn durations(&self) -> Vec<i64>;
 
     /// Returns the start time of each span in Unix nanoseconds.
-    fn starts(&self) -> Vec<u64>;
+    fn start_times(&self) -> Vec<u64>;
 
     /// Returns the sampling weight of each span, which is the number of original spans that it represents.
     /// `None` means that all weights are 1.
@@ -53,104 +53,110 @@ pub trait Columns {
 
 /// A placeholder span that returns the same value for every attribute. Used to evaluate a condition on one
 /// dictionary entry.
-struct Only<'a>(&'a Values<'static>);
+struct SingleValueSpan<'a>(&'a AttributeValues<'static>);
 
-impl Spans for Only<'_> {
-    fn count(&self) -> usize {
+impl SpanSource for SingleValueSpan<'_> {
+    fn span_count(&self) -> usize {
         1
     }
 
-    fn head(&self, _: usize) -> Head {
-        Head::default()
+    fn header(&self, _: usize) -> SpanHeader {
+        SpanHeader::default()
     }
 
-    fn members(&self, _: usize, _: Scope) -> usize {
+    fn member_count(&self, _: usize, _: Scope) -> usize {
         0
     }
 
-    fn values(&self, _: usize, _: &Attribute, _: usize) -> Values<'_> {
+    fn values(&self, _: usize, _: &Attribute, _: usize) -> AttributeValues<'_> {
         self.0.borrowed()
     }
 
-    fn names(&self, _: usize, _: Scope) -> Vec<&str> {
+    fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }
 }
 
-impl Filter {
+impl SpanFilter {
     /// Returns the rows that may match, and whether that set is exact. If it is not, the caller must evaluate
     /// the filter on each returned row.
     ///
     /// # Errors
     /// Fails if a column cannot be read.
-    pub fn rows<C: Columns>(&self, columns: &mut C) -> Result<(Rows, bool), C::Error> {
-        rows(&self.node, columns)
+    pub fn matching_rows<C: SpanColumns>(&self, columns: &mut C) -> Result<(RowSet, bool), C::Error> {
+        filter_rows(&self.node, columns)
     }
 }
 
 /// Evaluates a condition on `duration` row by row, because nearly all durations are distinct. A comparison
 /// with a literal takes a fast path.
-fn by_duration<C: Columns>(node: &Node, columns: &C) -> Rows {
+fn filter_by_duration<C: SpanColumns>(node: &FilterNode, columns: &C) -> RowSet {
     let durations = columns.durations();
-    if let Node::Binary(op, left, right) = node
-        && let (Node::Attribute(_), Node::Value(with)) = (&**left, &**right)
+    if let FilterNode::Binary(op, left, right) = node
+        && let (FilterNode::Attribute(_), FilterNode::Value(literal)) = (&**left, &**right)
     {
-        return Rows::of(durations.len(), |row| Value::Duration(durations[row]).holds(*op, with));
+        return RowSet::from_predicate(durations.len(), |row| {
+            Value::Duration(durations[row]).holds(*op, literal)
+        });
     }
-    Rows::of(durations.len(), |row| {
-        let value = Values::from(Value::Duration(durations[row]));
-        Place::alone(&Only(&value), 0).holds(node)
+    RowSet::from_predicate(durations.len(), |row| {
+        let value = AttributeValues::from(Value::Duration(durations[row]));
+        EvalContext::without_trace(&SingleValueSpan(&value), 0).matches(node)
     })
 }
 
-fn rows<C: Columns>(node: &Node, columns: &mut C) -> Result<(Rows, bool), C::Error> {
-    let count = columns.count();
+fn filter_rows<C: SpanColumns>(node: &FilterNode, columns: &mut C) -> Result<(RowSet, bool), C::Error> {
+    let count = columns.row_count();
     let mut attributes = BTreeSet::new();
-    if node.attributes(&mut attributes) {
+    if node.collect_attributes(&mut attributes) {
         match attributes.into_iter().collect::<Vec<_>>().as_slice() {
             [] => {
-                let nothing = Values::default();
-                let holds = Place::alone(&Only(&nothing), 0).holds(node);
-                return Ok((if holds { Rows::all(count) } else { Rows::none(count) }, true));
+                let no_values = AttributeValues::default();
+                let is_match = EvalContext::without_trace(&SingleValueSpan(&no_values), 0).matches(node);
+                return Ok((if is_match { RowSet::all(count) } else { RowSet::none(count) }, true));
             }
-            [Attribute::Intrinsic(Intrinsic::Duration)] => return Ok((by_duration(node, columns), true)),
+            [Attribute::Intrinsic(Intrinsic::Duration)] => {
+                return Ok((filter_by_duration(node, columns), true));
+            }
             [attribute] => {
-                if let Some(Column { codes, values }) = columns.column(attribute)? {
-                    let truths: Vec<bool> =
-                        values.iter().map(|value| Place::alone(&Only(value), 0).holds(node)).collect();
-                    if truths.iter().all(|truth| *truth == truths[0]) {
-                        let holds = truths.first().copied().unwrap_or(false);
-                        return Ok((if holds { Rows::all(count) } else { Rows::none(count) }, true));
+                if let Some(DictionaryColumn { codes, values }) = columns.column(attribute)? {
+                    let matches: Vec<bool> = values
+                        .iter()
+                        .map(|value| EvalContext::without_trace(&SingleValueSpan(value), 0).matches(node))
+                        .collect();
+                    if matches.iter().all(|is_match| *is_match == matches[0]) {
+                        let is_match = matches.first().copied().unwrap_or(false);
+                        return Ok((if is_match { RowSet::all(count) } else { RowSet::none(count) }, true));
                     }
-                    return Ok((Rows::of(count, |row| truths[codes[row] as usize]), true));
+                    return Ok((RowSet::from_predicate(count, |row| matches[codes[row] as usize]), true));
                 }
             }
             _ => {}
         }
     }
     match node {
-        Node::IsRoot => Ok((columns.roots(), true)),
-        Node::And(all) => {
-            let (mut found, mut is_sure) = (Rows::all(count), true);
-            for node in all {
-                let (rows, of) = rows(node, columns)?;
-                found.and(&rows);
-                is_sure &= of;
-                if found.is_empty() {
-                    return Ok((found, true));
+        FilterNode::IsRoot => Ok((columns.roots(), true)),
+        FilterNode::And(operands) => {
+            let (mut selected, mut is_exact) = (RowSet::all(count), true);
+            for node in operands {
+                let (rows, is_operand_exact) = filter_rows(node, columns)?;
+                selected.intersect_with(&rows);
+                is_exact &= is_operand_exact;
+                if selected.is_empty() {
+                    return Ok((selected, true));
                 }
             }
-            Ok((found, is_sure))
+            Ok((selected, is_exact))
         }
-        Node::Or(any) => {
-            let (mut found, mut is_sure) = (Rows::none(count), true);
-            for node in any {
-                let (rows, of) = rows(node, columns)?;
-                found.or(&rows);
-                is_sure &= of;
+        FilterNode::Or(operands) => {
+            let (mut selected, mut is_exact) = (RowSet::none(count), true);
+            for node in operands {
+                let (rows, is_operand_exact) = filter_rows(node, columns)?;
+                selected.union_with(&rows);
+                is_exact &= is_operand_exact;
             }
-            Ok((found, is_sure))
+            Ok((selected, is_exact))
         }
-        _ => Ok((Rows::all(count), false)),
+        _ => Ok((RowSet::all(count), false)),
     }
 }

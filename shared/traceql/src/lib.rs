@@ -28,5 +28,5 @@ pub mod shown;
 pub mod spans;
 pub mod value;
 
-pub use filter::{Filter, is_local, local_part};
+pub use filter::{SpanFilter, is_span_local, span_local_condition};
 pub use parser::{ParseError, parse, parse_attribute};

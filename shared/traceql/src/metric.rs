@@ -14,23 +14,23 @@ use std::collections::BTreeMap;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::value::Value;
-use column::Column;
-use exemplar::Exemplars;
-pub use exemplar::{Exemplar, Named};
-pub use finish::{Line, finish};
-pub use fold::{Counted, Fold, labels, trace_hash};
+use column::SeriesState;
+use exemplar::ExemplarSampler;
+pub use exemplar::{Exemplar, NamedValues};
+pub use finish::{TimeSeries, finish};
+pub use fold::{RollupRequirements, SpanAggregator, span_labels, trace_hash};
 pub use second_stage::evaluate;
 
 /// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Folded {
+pub struct PartialSeries {
     /// Aggregation states by series key. The key holds the group values and, for histograms and quantiles,
     /// the bucket. For `compare()`, it holds the side, attribute name and value.
-    series: BTreeMap<Vec<Value<'static>>, Column>,
-    exemplars: Exemplars,
+    series: BTreeMap<Vec<Value<'static>>, SeriesState>,
+    exemplars: ExemplarSampler,
 }
 
-impl Folded {
+impl PartialSeries {
     /// Merges the partial result of another shard.
     pub fn merge(&mut self, other: Self) {
         for (key, column) in other.series {
@@ -51,7 +51,7 @@ impl Folded {
     #[must_use]
     pub fn span_count(&self) -> u64 {
         let counts = self.series.values().flat_map(|column| match column {
-            Column::Counts(counts) => counts.as_slice(),
+            SeriesState::Counts(counts) => counts.as_slice(),
             _ => &[],
         });
         counts.copied().fold(0, u64::saturating_add)
@@ -59,9 +59,10 @@ impl Folded {
 
     /// Returns the approximate memory usage in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
-        let of = |(key, column): (&Vec<Value<'_>>, &Column)| key.len() * 64 + column.bytes();
-        self.series.iter().map(of).sum()
+    pub fn memory_bytes(&self) -> usize {
+        let series_bytes =
+            |(key, column): (&Vec<Value<'_>>, &SeriesState)| key.len() * 64 + column.memory_bytes();
+        self.series.iter().map(series_bytes).sum()
     }
 
     /// Appends the binary encoding to `out`.
@@ -81,9 +82,9 @@ impl Folded {
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut series = BTreeMap::new();
         for _ in 0..input.count(3)? {
-            series.insert(decode_values(input)?, Column::decode(input)?);
+            series.insert(decode_values(input)?, SeriesState::decode(input)?);
         }
-        Ok(Self { series, exemplars: Exemplars::decode(input)? })
+        Ok(Self { series, exemplars: ExemplarSampler::decode(input)? })
     }
 }
 

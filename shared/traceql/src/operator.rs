@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use tricord_series::{Arithmetic, Comparison};
+use tricord_series::{ArithmeticOperator, Comparison};
 
 /// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are what they are called")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Op {
     And,
     Or,
@@ -50,14 +50,14 @@ impl Op {
 
     /// Returns the corresponding float arithmetic, if any.
     #[inline]
-    pub(crate) fn arithmetic(self) -> Option<Arithmetic> {
+    pub(crate) fn arithmetic(self) -> Option<ArithmeticOperator> {
         Some(match self {
-            Self::Add => Arithmetic::Add,
-            Self::Subtract => Arithmetic::Sub,
-            Self::Multiply => Arithmetic::Mul,
-            Self::Divide => Arithmetic::Div,
-            Self::Modulo => Arithmetic::Mod,
-            Self::Power => Arithmetic::Pow,
+            Self::Add => ArithmeticOperator::Add,
+            Self::Subtract => ArithmeticOperator::Sub,
+            Self::Multiply => ArithmeticOperator::Mul,
+            Self::Divide => ArithmeticOperator::Div,
+            Self::Modulo => ArithmeticOperator::Mod,
+            Self::Power => ArithmeticOperator::Pow,
             _ => return None,
         })
     }

@@ -3,14 +3,14 @@
 use std::fmt::{self, Display, Formatter};
 
 use crate::ast::{
-    Aggregate, Attribute, Body, Expr, Form, Function, Metric, MetricFunction, Op, PARENT, Query, Relation,
-    Scope, Second, Series, Spans, SpansOp, Stage, ends_name,
+    Aggregate, Attribute, Body, Expr, Function, Metric, MetricFunction, Op, PARENT_PREFIX, Query, Relation,
+    Scope, SecondStage, Series, Spans, SpansOp, Stage, StructuralResult, is_name_terminator,
 };
 use crate::value::write_quoted;
 
-fn list<T: Display>(f: &mut Formatter<'_>, items: &[T], between: &str) -> fmt::Result {
-    items.iter().enumerate().try_for_each(|(at, item)| {
-        f.write_str(if at == 0 { "" } else { between })?;
+fn write_list<T: Display>(f: &mut Formatter<'_>, items: &[T], separator: &str) -> fmt::Result {
+    items.iter().enumerate().try_for_each(|(index, item)| {
+        f.write_str(if index == 0 { "" } else { separator })?;
         item.fmt(f)
     })
 }
@@ -18,7 +18,7 @@ fn list<T: Display>(f: &mut Formatter<'_>, items: &[T], between: &str) -> fmt::R
 impl Display for Query {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.body {
-            Body::Spans(stages) => list(f, stages, " | ")?,
+            Body::Spans(stages) => write_list(f, stages, " | ")?,
             Body::Series(series) => series.fmt(f)?,
         }
         if self.hints.is_empty() {
@@ -34,11 +34,11 @@ impl Display for Stage {
         match self {
             Self::Spans(spans) => spans.fmt(f),
             Self::Aggregate(aggregate) => aggregate.fmt(f),
-            Self::Group(of) => write!(f, "by({of})"),
+            Self::Group(operand) => write!(f, "by({operand})"),
             Self::Coalesce => f.write_str("coalesce()"),
             Self::Select(attributes) => {
                 f.write_str("select(")?;
-                list(f, attributes, ", ")?;
+                write_list(f, attributes, ", ")?;
                 f.write_str(")")
             }
         }
@@ -47,7 +47,7 @@ impl Display for Stage {
 
 impl Display for Spans {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let side = |spans: &Self, f: &mut Formatter<'_>| match spans {
+        let write_operand = |spans: &Self, f: &mut Formatter<'_>| match spans {
             Self::Binary(..) => write!(f, "({spans})"),
             _ => spans.fmt(f),
         };
@@ -55,13 +55,13 @@ impl Display for Spans {
             Self::Filter(expr) => write!(f, "{{ {expr} }}"),
             Self::Pipeline(stages) => {
                 f.write_str("(")?;
-                list(f, stages, " | ")?;
+                write_list(f, stages, " | ")?;
                 f.write_str(")")
             }
             Self::Binary(op, left, right) => {
-                side(left, f)?;
+                write_operand(left, f)?;
                 write!(f, " {op} ")?;
-                side(right, f)
+                write_operand(right, f)
             }
         }
     }
@@ -69,15 +69,15 @@ impl Display for Spans {
 
 impl Display for SpansOp {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (relation, form) = match self {
+        let (relation, result_kind) = match self {
             Self::And => return f.write_str("&&"),
             Self::Or => return f.write_str("||"),
-            Self::Structure(relation, form) => (relation, form),
+            Self::Structure(relation, result_kind) => (relation, result_kind),
         };
-        f.write_str(match form {
-            Form::Right => "",
-            Form::Not => "!",
-            Form::Both => "&",
+        f.write_str(match result_kind {
+            StructuralResult::Right => "",
+            StructuralResult::Not => "!",
+            StructuralResult::Both => "&",
         })?;
         f.write_str(match relation {
             Relation::Child => ">",
@@ -102,7 +102,7 @@ impl Aggregate {
             Function::Sum => "sum",
         };
         match &self.of {
-            Some(of) => format!("{function}({of})"),
+            Some(operand) => format!("{function}({operand})"),
             None => format!("{function}()"),
         }
     }
@@ -116,35 +116,39 @@ impl Display for Aggregate {
 
 impl Display for Expr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let side = |expr: &Self, f: &mut Formatter<'_>| match expr {
+        let write_operand = |expr: &Self, f: &mut Formatter<'_>| match expr {
             Self::Binary(..) | Self::Exists(..) => write!(f, "({expr})"),
             _ => expr.fmt(f),
         };
         match self {
             Self::Value(value) => value.fmt(f),
             Self::Attribute(attribute) => attribute.fmt(f),
-            Self::Not(of) => {
+            Self::Not(operand) => {
                 f.write_str("!")?;
-                side(of, f)
+                write_operand(operand, f)
             }
-            Self::Minus(of) => {
+            Self::Minus(operand) => {
                 f.write_str("-")?;
-                side(of, f)
+                write_operand(operand, f)
             }
-            Self::Exists(of, exists) => {
-                side(of, f)?;
+            Self::Exists(operand, exists) => {
+                write_operand(operand, f)?;
                 f.write_str(if *exists { " != nil" } else { " = nil" })
             }
-            Self::OfOne(scope, of) => write!(f, "some({}, {of})", scope.prefix().trim_end_matches('.')),
+            Self::OfOne(scope, operand) => {
+                write!(f, "some({}, {operand})", scope.prefix().trim_end_matches('.'))
+            }
             Self::Binary(op, left, right) => {
                 match &**left {
                     // Omit the parentheses in a chain of `&&` or `||`, because a long chain would exceed the
                     // parser's nesting limit.
-                    Self::Binary(of, ..) if of == op && matches!(op, Op::And | Op::Or) => left.fmt(f)?,
-                    _ => side(left, f)?,
+                    Self::Binary(left_op, ..) if left_op == op && matches!(op, Op::And | Op::Or) => {
+                        left.fmt(f)?
+                    }
+                    _ => write_operand(left, f)?,
                 }
                 write!(f, " {op} ")?;
-                side(right, f)
+                write_operand(right, f)
             }
         }
     }
@@ -155,25 +159,25 @@ impl Display for Attribute {
         let (scope, name) = match self {
             Self::Intrinsic(field) => return f.write_str(field.name()),
             Self::Named(scope, name) => (scope, name),
-            Self::OfParent(of) => {
-                let begins_like_scope =
-                    |name: &str| ["span.", "resource."].iter().any(|of| name.starts_with(of));
-                return match &**of {
-                    Self::Named(Scope::Any, name) if begins_like_scope(name) => {
-                        f.write_str(PARENT)?;
+            Self::OfParent(attribute) => {
+                let has_scope_prefix =
+                    |name: &str| ["span.", "resource."].iter().any(|prefix| name.starts_with(prefix));
+                return match &**attribute {
+                    Self::Named(Scope::Any, name) if has_scope_prefix(name) => {
+                        f.write_str(PARENT_PREFIX)?;
                         write_quoted(name, f)
                     }
                     // An unscoped attribute already prints with a leading dot.
-                    Self::Named(Scope::Any, _) => write!(f, "parent{of}"),
-                    of => write!(f, "{PARENT}{of}"),
+                    Self::Named(Scope::Any, _) => write!(f, "parent{attribute}"),
+                    attribute => write!(f, "{PARENT_PREFIX}{attribute}"),
                 };
             }
         };
         f.write_str(scope.prefix())?;
-        let is_plain = |c: char| !ends_name(c) && c != '"' && !c.is_control();
+        let is_unquoted_char = |c: char| !is_name_terminator(c) && c != '"' && !c.is_control();
         // A dot followed by a digit would be parsed as a number.
         let is_number = *scope == Scope::Any && name.starts_with(|c: char| c.is_ascii_digit());
-        match name.chars().all(is_plain) && !is_number {
+        match name.chars().all(is_unquoted_char) && !is_number {
             true => f.write_str(name),
             false => write_quoted(name, f),
         }
@@ -185,37 +189,37 @@ impl Display for Series {
         match self {
             Self::Of(metric) => metric.fmt(f),
             Self::Number(number) => write!(f, "{number:?}"),
-            Self::Second(of, second) => write!(f, "{of} {second}"),
+            Self::Second(operand, stage) => write!(f, "{operand} {stage}"),
             Self::Binary(op, left, right) => {
-                let side = |series: &Self| match series {
+                let format_operand = |series: &Self| match series {
                     Self::Number(_) => series.to_string(),
                     _ => format!("({series})"),
                 };
-                write!(f, "{} {op} {}", side(left), side(right))
+                write!(f, "{} {op} {}", format_operand(left), format_operand(right))
             }
         }
     }
 }
 
-impl Display for Second {
+impl Display for SecondStage {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::TopK(count) => write!(f, "| topk({count})"),
             Self::BottomK(count) => write!(f, "| bottomk({count})"),
-            Self::Filter(op, with) => write!(f, "{op} {with:?}"),
+            Self::Filter(op, threshold) => write!(f, "{op} {threshold:?}"),
         }
     }
 }
 
 impl Display for Metric {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        list(f, &self.spans, " | ")?;
+        write_list(f, &self.spans, " | ")?;
         write!(f, " | {}", self.function)?;
         if self.by.is_empty() {
             return Ok(());
         }
         f.write_str(" by(")?;
-        list(f, &self.by, ", ")?;
+        write_list(f, &self.by, ", ")?;
         f.write_str(")")
     }
 }
@@ -243,13 +247,13 @@ impl Display for MetricFunction {
         write!(f, "{}(", self.name())?;
         match self {
             Self::Rate | Self::CountOverTime => {}
-            Self::SumOverTime(of)
-            | Self::AvgOverTime(of)
-            | Self::MinOverTime(of)
-            | Self::MaxOverTime(of)
-            | Self::HistogramOverTime(of) => of.fmt(f)?,
-            Self::QuantileOverTime(of, quantiles) => {
-                of.fmt(f)?;
+            Self::SumOverTime(attribute)
+            | Self::AvgOverTime(attribute)
+            | Self::MinOverTime(attribute)
+            | Self::MaxOverTime(attribute)
+            | Self::HistogramOverTime(attribute) => attribute.fmt(f)?,
+            Self::QuantileOverTime(attribute, quantiles) => {
+                attribute.fmt(f)?;
                 quantiles.iter().try_for_each(|quantile| write!(f, ", {quantile:?}"))?;
             }
             Self::Compare(compare) => {

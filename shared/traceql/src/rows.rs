@@ -2,70 +2,70 @@
 
 /// A subset of the rows of a batch, stored as a bitmap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rows {
+pub struct RowSet {
     words: Vec<u64>,
-    count: usize,
+    row_count: usize,
 }
 
-impl Rows {
+impl RowSet {
     /// Creates an empty set for a batch of `row_count` rows.
     #[must_use]
-    pub fn none(count: usize) -> Self {
-        Self { words: vec![0; count.div_ceil(64)], count }
+    pub fn none(row_count: usize) -> Self {
+        Self { words: vec![0; row_count.div_ceil(64)], row_count }
     }
 
     /// Creates a set that contains all `row_count` rows.
     #[must_use]
-    pub fn all(count: usize) -> Self {
-        let mut rows = Self { words: vec![u64::MAX; count.div_ceil(64)], count };
-        rows.trim();
+    pub fn all(row_count: usize) -> Self {
+        let mut rows = Self { words: vec![u64::MAX; row_count.div_ceil(64)], row_count };
+        rows.clear_unused_bits();
         rows
     }
 
     /// Creates the set of rows for which `predicate` returns true.
     #[must_use]
-    pub fn of(count: usize, mut holds: impl FnMut(usize) -> bool) -> Self {
-        let mut rows = Self::none(count);
-        for (at, word) in rows.words.iter_mut().enumerate() {
-            for row in at * 64..count.min(at * 64 + 64) {
-                *word |= u64::from(holds(row)) << (row % 64);
+    pub fn from_predicate(row_count: usize, mut predicate: impl FnMut(usize) -> bool) -> Self {
+        let mut rows = Self::none(row_count);
+        for (word_index, word) in rows.words.iter_mut().enumerate() {
+            for row in word_index * 64..row_count.min(word_index * 64 + 64) {
+                *word |= u64::from(predicate(row)) << (row % 64);
             }
         }
         rows
     }
 
-    fn trim(&mut self) {
-        if let (Some(last), used @ 1..) = (self.words.last_mut(), self.count % 64) {
+    fn clear_unused_bits(&mut self) {
+        if let (Some(last), used @ 1..) = (self.words.last_mut(), self.row_count % 64) {
             *last &= (1 << used) - 1;
         }
     }
 
     /// Returns the number of rows in the batch, whether or not they are in the set.
     #[must_use]
-    pub fn count(&self) -> usize {
-        self.count
+    pub fn row_count(&self) -> usize {
+        self.row_count
     }
 
     /// Adds or removes a row.
-    pub fn set(&mut self, row: usize, is_meant: bool) {
+    pub fn set(&mut self, row: usize, is_selected: bool) {
         let bit = 1 << (row % 64);
         let word = &mut self.words[row / 64];
-        *word = if is_meant { *word | bit } else { *word & !bit };
+        *word = if is_selected { *word | bit } else { *word & !bit };
     }
 
     /// Returns whether the set contains a row.
     #[must_use]
-    pub fn has(&self, row: usize) -> bool {
+    pub fn contains(&self, row: usize) -> bool {
         self.words[row / 64] >> (row % 64) & 1 == 1
     }
 
     /// Removes the rows that are not in `other`.
-    pub fn and(&mut self, other: &Self) {
+    pub fn intersect_with(&mut self, other: &Self) {
         self.words.iter_mut().zip(&other.words).for_each(|(a, b)| *a &= b);
     }
 
     /// Adds the rows of `other`.
-    pub fn or(&mut self, other: &Self) {
+    pub fn union_with(&mut self, other: &Self) {
         self.words.iter_mut().zip(&other.words).for_each(|(a, b)| *a |= b);
     }
 
@@ -77,12 +77,12 @@ impl Rows {
 
     /// Iterates over the rows in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = usize> {
-        self.words.iter().enumerate().flat_map(|(at, word)| {
-            let mut left = *word;
+        self.words.iter().enumerate().flat_map(|(word_index, word)| {
+            let mut remaining = *word;
             std::iter::from_fn(move || {
-                let bit = (left != 0).then(|| left.trailing_zeros() as usize)?;
-                left &= left - 1;
-                Some(at * 64 + bit)
+                let bit = (remaining != 0).then(|| remaining.trailing_zeros() as usize)?;
+                remaining &= remaining - 1;
+                Some(word_index * 64 + bit)
             })
         })
     }

@@ -2,71 +2,76 @@
 
 use std::collections::BTreeMap;
 
-use crate::ast::{Aggregate, Expr, Form, Function, Op, Relation, Spans as SpansExpr, SpansOp, Stage};
-use crate::filter::{Filter, own_part, part_of_one};
-use crate::spans::{Spans, Tree, Values};
+use crate::ast::{
+    Aggregate, Expr, Function, Op, Relation, Spans as SpansExpr, SpansOp, Stage, StructuralResult,
+};
+use crate::filter::{SpanFilter, nontrivial_local_condition, span_or_parent_condition};
+use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::Value;
 use tricord_promql::aggregate::ExactSum;
 
 /// A compiled spanset pipeline.
 #[derive(Clone, Debug)]
-pub struct Pipeline {
-    steps: Vec<Step>,
+pub struct SpansetPipeline {
+    steps: Vec<PipelineStep>,
     /// A span-local condition that at least one span of every matching trace satisfies.
-    required: Option<Filter>,
+    required_filter: Option<SpanFilter>,
 }
 
 #[derive(Clone, Debug)]
-enum Step {
-    Spans(Node),
-    Aggregate(Aggregate, Option<Filter>),
+enum PipelineStep {
+    Spans(SpansetNode),
+    Aggregate(Aggregate, Option<SpanFilter>),
     /// The `by()` expression, its attribute name in responses, and the group value for spans for which it has
     /// no value.
-    Group(Filter, String, Value<'static>),
+    Group(SpanFilter, String, Value<'static>),
     Coalesce,
 }
 
 #[derive(Clone, Debug)]
-enum Node {
-    Filter(Filter),
-    Pipeline(Vec<Step>),
+enum SpansetNode {
+    Filter(SpanFilter),
+    Pipeline(Vec<PipelineStep>),
     Binary(SpansOp, Box<Self>, Box<Self>),
 }
 
 /// A set of spans from one trace, with the attributes that the pipeline computed for it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Set {
+pub struct Spanset {
     /// The indexes of the spans in the trace, in ascending order.
     pub spans: Vec<u32>,
-    /// The results of stages such as `count()` and `by(…)`.
-    pub attributes: Vec<(String, Values<'static>)>,
+    /// The results of stages such as `span_count()` and `by(…)`.
+    pub attributes: Vec<(String, AttributeValues<'static>)>,
 }
 
-impl Pipeline {
+impl SpansetPipeline {
     /// Compiles the stages of a query.
     #[must_use]
     pub fn new(stages: &[Stage]) -> Self {
-        Self { steps: steps(stages), required: required(stages).as_ref().map(Filter::new) }
+        Self {
+            steps: compile_steps(stages),
+            required_filter: trace_condition(stages).as_ref().map(SpanFilter::new),
+        }
     }
 
     /// Returns whether the span satisfies the required filter, which makes its trace a candidate.
     #[must_use]
-    pub fn may_match(&self, spans: &dyn Spans, span: usize) -> bool {
-        self.required.as_ref().is_none_or(|required| required.holds_alone(spans, span))
+    pub fn may_match(&self, spans: &dyn SpanSource, span: usize) -> bool {
+        self.required_filter.as_ref().is_none_or(|filter| filter.matches_locally(spans, span))
     }
 
     /// Returns a span-local condition that at least one span of every matching trace satisfies, if there is
     /// one.
     #[must_use]
-    pub fn required(&self) -> Option<&Filter> {
-        self.required.as_ref()
+    pub fn required_filter(&self) -> Option<&SpanFilter> {
+        self.required_filter.as_ref()
     }
 
     /// Runs the pipeline on a trace. The returned spansets are never empty.
     #[must_use]
-    pub fn run(&self, spans: &dyn Spans, tree: &Tree) -> Vec<Set> {
-        let all = Set { spans: (0..spans.count() as u32).collect(), attributes: Vec::new() };
-        run(&self.steps, vec![all], spans, tree)
+    pub fn run(&self, spans: &dyn SpanSource, tree: &TraceTree) -> Vec<Spanset> {
+        let all = Spanset { spans: (0..spans.span_count() as u32).collect(), attributes: Vec::new() };
+        run_steps(&self.steps, vec![all], spans, tree)
     }
 }
 
@@ -75,91 +80,109 @@ impl Pipeline {
 pub fn local_filter(stages: &[Stage]) -> Option<&Expr> {
     let mut stages = stages.iter().filter(|stage| !matches!(stage, Stage::Select(_)));
     match (stages.next(), stages.next()) {
-        (Some(Stage::Spans(SpansExpr::Filter(expr))), None) if crate::filter::is_local(expr) => Some(expr),
+        (Some(Stage::Spans(SpansExpr::Filter(expr))), None) if crate::filter::is_span_local(expr) => {
+            Some(expr)
+        }
         _ => None,
     }
 }
 
 /// Returns a span-local condition that at least one span of every matching trace satisfies, if there is one.
 #[must_use]
-pub fn required(stages: &[Stage]) -> Option<Expr> {
-    of_stages(stages, part_of_one)
+pub fn trace_condition(stages: &[Stage]) -> Option<Expr> {
+    condition_from_stages(stages, span_or_parent_condition)
 }
 
 /// Like [`trace_condition`], but does not derive conditions from `parent.` attributes.
 #[must_use]
-pub fn required_of_each(stages: &[Stage]) -> Option<Expr> {
-    of_stages(stages, own_part)
+pub fn span_condition(stages: &[Stage]) -> Option<Expr> {
+    condition_from_stages(stages, nontrivial_local_condition)
 }
 
 /// Extracts a span-local condition from a filter expression.
-type PartOf = fn(&Expr) -> Option<Expr>;
+type SpanPredicateFn = fn(&Expr) -> Option<Expr>;
 
-fn of_stages(stages: &[Stage], part: PartOf) -> Option<Expr> {
+fn condition_from_stages(stages: &[Stage], extract: SpanPredicateFn) -> Option<Expr> {
     stages.iter().find_map(|stage| match stage {
-        Stage::Spans(spans) => of_spans(spans, part),
+        Stage::Spans(spans) => condition_from_spans(spans, extract),
         _ => None,
     })
 }
 
-fn of_spans(spans: &SpansExpr, part: PartOf) -> Option<Expr> {
+fn condition_from_spans(spans: &SpansExpr, extract: SpanPredicateFn) -> Option<Expr> {
     match spans {
-        SpansExpr::Filter(expr) => part(expr),
-        SpansExpr::Pipeline(stages) => of_stages(stages, part),
-        SpansExpr::Binary(SpansOp::Or, left, right) => {
-            Some(Expr::Binary(Op::Or, Box::new(of_spans(left, part)?), Box::new(of_spans(right, part)?)))
+        SpansExpr::Filter(expr) => extract(expr),
+        SpansExpr::Pipeline(stages) => condition_from_stages(stages, extract),
+        SpansExpr::Binary(SpansOp::Or, left, right) => Some(Expr::Binary(
+            Op::Or,
+            Box::new(condition_from_spans(left, extract)?),
+            Box::new(condition_from_spans(right, extract)?),
+        )),
+        SpansExpr::Binary(SpansOp::Structure(_, StructuralResult::Not), _, right) => {
+            condition_from_spans(right, extract)
         }
-        SpansExpr::Binary(SpansOp::Structure(_, Form::Not), _, right) => of_spans(right, part),
-        SpansExpr::Binary(_, left, right) => of_spans(right, part).or_else(|| of_spans(left, part)),
+        SpansExpr::Binary(_, left, right) => {
+            condition_from_spans(right, extract).or_else(|| condition_from_spans(left, extract))
+        }
     }
 }
 
-fn steps(stages: &[Stage]) -> Vec<Step> {
+fn compile_steps(stages: &[Stage]) -> Vec<PipelineStep> {
     let step = |stage: &Stage| match stage {
-        Stage::Spans(spans) => Some(Step::Spans(node(spans))),
+        Stage::Spans(spans) => Some(PipelineStep::Spans(compile_spans(spans))),
         Stage::Aggregate(aggregate) => {
-            Some(Step::Aggregate(aggregate.clone(), aggregate.of.as_ref().map(Filter::new)))
+            Some(PipelineStep::Aggregate(aggregate.clone(), aggregate.of.as_ref().map(SpanFilter::new)))
         }
-        Stage::Group(of) => {
-            let none = match of {
-                Expr::Attribute(attribute) => attribute.of_none_as_text(),
+        Stage::Group(expr) => {
+            let missing_value = match expr {
+                Expr::Attribute(attribute) => attribute.missing_group_value(),
                 _ => Value::text("nil"),
             };
-            Some(Step::Group(Filter::new(of), format!("by({of})"), none))
+            Some(PipelineStep::Group(SpanFilter::new(expr), format!("by({expr})"), missing_value))
         }
-        Stage::Coalesce => Some(Step::Coalesce),
+        Stage::Coalesce => Some(PipelineStep::Coalesce),
         Stage::Select(_) => None,
     };
     stages.iter().filter_map(step).collect()
 }
 
-fn node(spans: &SpansExpr) -> Node {
+fn compile_spans(spans: &SpansExpr) -> SpansetNode {
     match spans {
-        SpansExpr::Filter(expr) => Node::Filter(Filter::new(expr)),
-        SpansExpr::Pipeline(stages) => Node::Pipeline(steps(stages)),
-        SpansExpr::Binary(op, left, right) => Node::Binary(*op, Box::new(node(left)), Box::new(node(right))),
+        SpansExpr::Filter(expr) => SpansetNode::Filter(SpanFilter::new(expr)),
+        SpansExpr::Pipeline(stages) => SpansetNode::Pipeline(compile_steps(stages)),
+        SpansExpr::Binary(op, left, right) => {
+            SpansetNode::Binary(*op, Box::new(compile_spans(left)), Box::new(compile_spans(right)))
+        }
     }
 }
 
-fn run(steps: &[Step], mut sets: Vec<Set>, spans: &dyn Spans, tree: &Tree) -> Vec<Set> {
+fn run_steps(
+    steps: &[PipelineStep],
+    mut sets: Vec<Spanset>,
+    spans: &dyn SpanSource,
+    tree: &TraceTree,
+) -> Vec<Spanset> {
     for step in steps {
         match step {
-            Step::Spans(node) => {
-                sets.iter_mut().for_each(|set| set.spans = chosen(node, &set.spans, spans, tree));
+            PipelineStep::Spans(node) => {
+                sets.iter_mut().for_each(|set| set.spans = select_spans(node, &set.spans, spans, tree));
                 sets.retain(|set| !set.spans.is_empty());
             }
-            Step::Aggregate(aggregate, of) => sets.retain_mut(|set| {
-                let Some(value) = computed(aggregate, of.as_ref(), &set.spans, spans, tree) else {
+            PipelineStep::Aggregate(aggregate, expr) => sets.retain_mut(|set| {
+                let Some(value) = compute_aggregate(aggregate, expr.as_ref(), &set.spans, spans, tree) else {
                     return false;
                 };
-                let holds = value.holds(aggregate.op, &aggregate.with);
+                let is_match = value.holds(aggregate.op, &aggregate.with);
                 set.attributes.push((aggregate.name(), value.into()));
-                holds
+                is_match
             }),
-            Step::Group(of, name, none) => {
-                sets = sets.into_iter().flat_map(|set| groups(set, (of, name, none), spans, tree)).collect()
+            PipelineStep::Group(expr, name, missing_value) => {
+                sets = sets
+                    .into_iter()
+                    .flat_map(|set| split_by_value(set, (expr, name, missing_value), spans, tree))
+                    .collect()
             }
-            Step::Coalesce => sets = vec![Set { spans: united(sets), attributes: Vec::new() }],
+            PipelineStep::Coalesce => sets = vec![Spanset { spans: union(sets), attributes: Vec::new() }],
         }
         if sets.iter().all(|set| set.spans.is_empty()) {
             return Vec::new();
@@ -169,7 +192,7 @@ fn run(steps: &[Step], mut sets: Vec<Set>, spans: &dyn Spans, tree: &Tree) -> Ve
 }
 
 /// Returns the sorted, distinct spans of several spansets.
-fn united(sets: Vec<Set>) -> Vec<u32> {
+fn union(sets: Vec<Spanset>) -> Vec<u32> {
     let mut all: Vec<u32> = sets.into_iter().flat_map(|set| set.spans).collect();
     all.sort_unstable();
     all.dedup();
@@ -177,63 +200,75 @@ fn united(sets: Vec<Set>) -> Vec<u32> {
 }
 
 /// Returns the candidates that a spanset expression selects.
-fn chosen(node: &Node, among: &[u32], spans: &dyn Spans, tree: &Tree) -> Vec<u32> {
-    let either = |left: Vec<u32>, right: Vec<u32>| {
-        united([left, right].map(|spans| Set { spans, attributes: Vec::new() }).into())
+fn select_spans(
+    node: &SpansetNode,
+    candidates: &[u32],
+    spans: &dyn SpanSource,
+    tree: &TraceTree,
+) -> Vec<u32> {
+    let union_of = |left: Vec<u32>, right: Vec<u32>| {
+        union([left, right].map(|spans| Spanset { spans, attributes: Vec::new() }).into())
     };
     let (op, left, right) = match node {
-        Node::Filter(filter) => {
-            return among.iter().copied().filter(|span| filter.holds(spans, tree, *span as usize)).collect();
+        SpansetNode::Filter(filter) => {
+            return candidates
+                .iter()
+                .copied()
+                .filter(|span| filter.matches(spans, tree, *span as usize))
+                .collect();
         }
-        Node::Pipeline(steps) => {
-            let set = Set { spans: among.to_vec(), attributes: Vec::new() };
-            return united(run(steps, vec![set], spans, tree));
+        SpansetNode::Pipeline(steps) => {
+            let set = Spanset { spans: candidates.to_vec(), attributes: Vec::new() };
+            return union(run_steps(steps, vec![set], spans, tree));
         }
-        Node::Binary(op, left, right) => {
-            (*op, chosen(left, among, spans, tree), chosen(right, among, spans, tree))
+        SpansetNode::Binary(op, left, right) => {
+            (*op, select_spans(left, candidates, spans, tree), select_spans(right, candidates, spans, tree))
         }
     };
     match op {
         SpansOp::And if left.is_empty() || right.is_empty() => Vec::new(),
-        SpansOp::And | SpansOp::Or => either(left, right),
-        SpansOp::Structure(relation, Form::Right) => tree.related(&right, relation, &left),
-        SpansOp::Structure(relation, Form::Both) => {
-            let back = match relation {
+        SpansOp::And | SpansOp::Or => union_of(left, right),
+        SpansOp::Structure(relation, StructuralResult::Right) => tree.filter_related(&right, relation, &left),
+        SpansOp::Structure(relation, StructuralResult::Both) => {
+            let inverse = match relation {
                 Relation::Child => Relation::Parent,
                 Relation::Parent => Relation::Child,
                 Relation::Descendant => Relation::Ancestor,
                 Relation::Ancestor => Relation::Descendant,
                 Relation::Sibling => Relation::Sibling,
             };
-            either(tree.related(&right, relation, &left), tree.related(&left, back, &right))
+            union_of(
+                tree.filter_related(&right, relation, &left),
+                tree.filter_related(&left, inverse, &right),
+            )
         }
-        SpansOp::Structure(relation, Form::Not) => {
-            let related = tree.related(&right, relation, &left);
+        SpansOp::Structure(relation, StructuralResult::Not) => {
+            let related = tree.filter_related(&right, relation, &left);
             right.into_iter().filter(|span| related.binary_search(span).is_err()).collect()
         }
     }
 }
 
 /// Computes an aggregate over a spanset. Returns `None` if no span has a numeric value.
-fn computed(
+fn compute_aggregate(
     aggregate: &Aggregate,
-    of: Option<&Filter>,
+    expr: Option<&SpanFilter>,
     set: &[u32],
-    spans: &dyn Spans,
-    tree: &Tree,
+    spans: &dyn SpanSource,
+    tree: &TraceTree,
 ) -> Option<Value<'static>> {
-    let Some(of) = of else { return Some(Value::Int(set.len() as i64)) };
-    let (mut count, mut is_time, mut is_whole) = (0, false, true);
-    let (mut sum, mut least, mut greatest) = (ExactSum::default(), f64::INFINITY, f64::NEG_INFINITY);
+    let Some(expr) = expr else { return Some(Value::Int(set.len() as i64)) };
+    let (mut count, mut is_duration, mut is_integer) = (0, false, true);
+    let (mut sum, mut min, mut max) = (ExactSum::default(), f64::INFINITY, f64::NEG_INFINITY);
     for span in set {
-        let values = of.value(spans, Some(tree), *span as usize);
+        let values = expr.evaluate(spans, Some(tree), *span as usize);
         let [value] = values.items.as_slice() else { continue };
         let Some(number) = value.number() else { continue };
         count += 1;
-        is_time |= matches!(value, Value::Duration(_));
-        is_whole &= !matches!(value, Value::Float(_));
+        is_duration |= matches!(value, Value::Duration(_));
+        is_integer &= !matches!(value, Value::Float(_));
         sum.add(number);
-        (least, greatest) = (least.min(number), greatest.max(number));
+        (min, max) = (min.min(number), max.max(number));
     }
     if count == 0 {
         return None;
@@ -242,28 +277,28 @@ fn computed(
         Function::Count => count as f64,
         Function::Sum => sum.value(),
         Function::Avg => sum.value() / count as f64,
-        Function::Min => least,
-        Function::Max => greatest,
+        Function::Min => min,
+        Function::Max => max,
     };
     Some(match () {
-        () if is_time => Value::Duration(number as i64),
-        () if is_whole && aggregate.function != Function::Avg => Value::Int(number as i64),
+        () if is_duration => Value::Duration(number as i64),
+        () if is_integer && aggregate.function != Function::Avg => Value::Int(number as i64),
         () => Value::Float(number),
     })
 }
 
 /// Splits a spanset by the value of an expression.
-fn groups(
-    set: Set,
-    (of, name, none): (&Filter, &str, &Value<'static>),
-    spans: &dyn Spans,
-    tree: &Tree,
-) -> Vec<Set> {
-    let mut groups: BTreeMap<Vec<Value<'static>>, (Values<'static>, Vec<u32>)> = BTreeMap::new();
+fn split_by_value(
+    set: Spanset,
+    (expr, name, missing_value): (&SpanFilter, &str, &Value<'static>),
+    spans: &dyn SpanSource,
+    tree: &TraceTree,
+) -> Vec<Spanset> {
+    let mut groups: BTreeMap<Vec<Value<'static>>, (AttributeValues<'static>, Vec<u32>)> = BTreeMap::new();
     for span in set.spans {
-        let mut values = of.value(spans, Some(tree), span as usize).into_owned();
+        let mut values = expr.evaluate(spans, Some(tree), span as usize).into_owned();
         if values.items.is_empty() {
-            values = none.clone().into();
+            values = missing_value.clone().into();
         } else if !values.is_list {
             // If the span has several events or links, group by the first value.
             values.items.truncate(1);
@@ -273,7 +308,7 @@ fn groups(
     let group = |(values, spans)| {
         let mut attributes = set.attributes.clone();
         attributes.push((name.to_owned(), values));
-        Set { spans, attributes }
+        Spanset { spans, attributes }
     };
     groups.into_values().map(group).collect()
 }

@@ -4,64 +4,64 @@ use regex_automata::meta::Regex;
 use tricord_model::compile_anchored;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, SpansOp, Stage};
-use crate::spans::{Spans, Tree, Values};
+use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::Value;
 
 /// The attributes that a search response includes for each span.
 #[derive(Clone, Debug, Default)]
-pub struct Shown {
-    attributes: Vec<(Attribute, Condition)>,
+pub struct SelectedAttributes {
+    attributes: Vec<(Attribute, ValueSelection)>,
 }
 
 /// Selects the values of an attribute to include.
 #[derive(Clone, Debug)]
-enum Condition {
+enum ValueSelection {
     All,
     /// Only the values that satisfy at least one predicate.
-    Any(Vec<Test>),
+    Any(Vec<ValuePredicate>),
 }
 
 #[derive(Clone, Debug)]
-enum Test {
+enum ValuePredicate {
     Compare(Op, Value<'static>),
     /// A regex match. The flag is true for a negated match.
     Regex(Regex, bool),
 }
 
-impl Test {
-    fn new(op: Op, with: &Value<'static>) -> Option<Self> {
-        Some(match (op, with) {
+impl ValuePredicate {
+    fn new(op: Op, literal: &Value<'static>) -> Option<Self> {
+        Some(match (op, literal) {
             (Op::Regex | Op::NotRegex, Value::Text(pattern)) => {
                 Self::Regex(compile_anchored(pattern).ok()?, op == Op::NotRegex)
             }
-            _ => Self::Compare(op, with.clone()),
+            _ => Self::Compare(op, literal.clone()),
         })
     }
 
-    fn holds(&self, value: &Value<'_>) -> bool {
+    fn matches(&self, value: &Value<'_>) -> bool {
         match (self, value) {
-            (Self::Compare(op, with), _) => value.holds(*op, with),
+            (Self::Compare(op, literal), _) => value.holds(*op, literal),
             (Self::Regex(regex, negated), Value::Text(text)) => regex.is_match(text.as_bytes()) != *negated,
             (Self::Regex(..), _) => false,
         }
     }
 }
 
-impl Shown {
+impl SelectedAttributes {
     /// Collects the attributes that the stages reference.
     #[must_use]
     pub fn new(stages: &[Stage]) -> Self {
-        let mut shown = Self::default();
-        shown.add_stages(stages);
-        shown
+        let mut selected = Self::default();
+        selected.add_stages(stages);
+        selected
     }
 
     fn add_stages(&mut self, stages: &[Stage]) {
         for stage in stages {
             match stage {
                 Stage::Spans(spans) => self.add_spans(spans),
-                Stage::Aggregate(aggregate) => aggregate.of.iter().for_each(|of| self.add_expr(of)),
-                Stage::Group(of) => self.add_expr(of),
+                Stage::Aggregate(aggregate) => aggregate.of.iter().for_each(|operand| self.add_expr(operand)),
+                Stage::Group(operand) => self.add_expr(operand),
                 Stage::Coalesce => {}
                 Stage::Select(attributes) => {
                     attributes.iter().for_each(|attribute| self.add(attribute, None))
@@ -81,7 +81,7 @@ impl Shown {
                 // return it.
                 let parent = Attribute::Intrinsic(Intrinsic::NestedSetParent);
                 if matches!(op, SpansOp::Structure(..))
-                    && self.attributes.iter().any(|(known, _)| *known == parent)
+                    && self.attributes.iter().any(|(existing, _)| *existing == parent)
                 {
                     self.add(&parent, None);
                 }
@@ -95,43 +95,47 @@ impl Shown {
             Expr::Attribute(attribute) => self.add(attribute, None),
             // An attribute that must be absent has no value to return.
             Expr::Exists(_, false) => {}
-            Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, true) | Expr::OfOne(_, of) => {
-                self.add_expr(of)
-            }
+            Expr::Not(operand)
+            | Expr::Minus(operand)
+            | Expr::Exists(operand, true)
+            | Expr::OfOne(_, operand) => self.add_expr(operand),
             Expr::Binary(op, left, right) => match (&**left, &**right) {
                 (Expr::Attribute(attribute), Expr::Value(value)) if op.is_comparison() => {
-                    self.add(attribute, Test::new(*op, value));
+                    self.add(attribute, ValuePredicate::new(*op, value));
                 }
                 (Expr::Value(value), Expr::Attribute(attribute)) if op.is_comparison() => {
-                    self.add(attribute, Test::new(op.mirrored(), value));
+                    self.add(attribute, ValuePredicate::new(op.mirrored(), value));
                 }
                 (left, right) if matches!(op, Op::And | Op::Or) => {
                     self.add_expr(left);
                     self.add_expr(right);
                 }
                 (left, right) => {
-                    self.add_all(left);
-                    self.add_all(right);
+                    self.add_operands(left);
+                    self.add_operands(right);
                 }
             },
         }
     }
 
     /// Adds every attribute in a computed expression, without restricting its values.
-    fn add_all(&mut self, expr: &Expr) {
+    fn add_operands(&mut self, expr: &Expr) {
         match expr {
             Expr::Value(_) => {}
             Expr::Attribute(attribute) => self.add(attribute, None),
-            Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, _) | Expr::OfOne(_, of) => self.add_all(of),
+            Expr::Not(operand)
+            | Expr::Minus(operand)
+            | Expr::Exists(operand, _)
+            | Expr::OfOne(_, operand) => self.add_operands(operand),
             Expr::Binary(_, left, right) => {
-                self.add_all(left);
-                self.add_all(right);
+                self.add_operands(left);
+                self.add_operands(right);
             }
         }
     }
 
-    fn add(&mut self, attribute: &Attribute, test: Option<Test>) {
-        let is_told_elsewhere = matches!(
+    fn add(&mut self, attribute: &Attribute, predicate: Option<ValuePredicate>) {
+        let has_dedicated_field = matches!(
             attribute,
             Attribute::Intrinsic(
                 Intrinsic::Duration
@@ -142,50 +146,51 @@ impl Shown {
                     | Intrinsic::SpanId
             )
         );
-        if is_told_elsewhere {
+        if has_dedicated_field {
             return;
         }
-        if let (Attribute::Named(Scope::Any, name), None) = (attribute, &test) {
+        if let (Attribute::Named(Scope::Any, name), None) = (attribute, &predicate) {
             self.add(&Attribute::Named(Scope::Span, name.clone()), None);
             return self.add(&Attribute::Named(Scope::Resource, name.clone()), None);
         }
-        let known = self.attributes.iter_mut().find(|(known, _)| known == attribute);
-        match (known.map(|(_, condition)| condition), test) {
-            (Some(condition), None) => *condition = Condition::All,
-            (Some(Condition::Any(tests)), Some(test)) => tests.push(test),
-            (Some(Condition::All), Some(_)) => {}
-            (None, test) => {
-                let condition = test.map_or(Condition::All, |test| Condition::Any(vec![test]));
+        let existing = self.attributes.iter_mut().find(|(existing, _)| existing == attribute);
+        match (existing.map(|(_, condition)| condition), predicate) {
+            (Some(condition), None) => *condition = ValueSelection::All,
+            (Some(ValueSelection::Any(predicates)), Some(predicate)) => predicates.push(predicate),
+            (Some(ValueSelection::All), Some(_)) => {}
+            (None, predicate) => {
+                let condition =
+                    predicate.map_or(ValueSelection::All, |predicate| ValueSelection::Any(vec![predicate]));
                 self.attributes.push((attribute.clone(), condition));
             }
         }
     }
 
     /// Iterates over the attributes to return for a span, with their selected values.
-    pub fn of<'a>(
+    pub fn values_for_span<'a>(
         &'a self,
-        spans: &'a dyn Spans,
-        tree: &'a Tree,
+        spans: &'a dyn SpanSource,
+        tree: &'a TraceTree,
         span: usize,
-    ) -> impl Iterator<Item = (&'a Attribute, Values<'a>)> {
+    ) -> impl Iterator<Item = (&'a Attribute, AttributeValues<'a>)> {
         self.attributes.iter().filter_map(move |(attribute, condition)| {
-            let kept = |mut values: Values<'a>| {
-                if let Condition::Any(tests) = condition {
-                    values.items.retain(|value| tests.iter().any(|test| test.holds(value)));
+            let select_values = |mut values: AttributeValues<'a>| {
+                if let ValueSelection::Any(predicates) = condition {
+                    values.items.retain(|value| predicates.iter().any(|predicate| predicate.matches(value)));
                 }
                 (!values.items.is_empty()).then_some((attribute, values))
             };
             match (attribute, attribute.of_many()) {
-                _ if attribute.is_of_trace() => kept(tree.value(spans, span, attribute)),
-                (_, None) => kept(spans.values(span, attribute, 0)),
-                (_, Some(scope)) if spans.members(span, scope) == 0 => match condition {
-                    Condition::All => kept(attribute.of_none().into()),
-                    Condition::Any(_) => None,
+                _ if attribute.is_of_trace() => select_values(tree.attribute_values(spans, span, attribute)),
+                (_, None) => select_values(spans.values(span, attribute, 0)),
+                (_, Some(scope)) if spans.member_count(span, scope) == 0 => match condition {
+                    ValueSelection::All => select_values(attribute.missing_value().into()),
+                    ValueSelection::Any(_) => None,
                 },
                 // If several events or links have a selected value, use the last one.
-                (_, Some(scope)) => (0..spans.members(span, scope))
+                (_, Some(scope)) => (0..spans.member_count(span, scope))
                     .rev()
-                    .find_map(|member| kept(spans.values(span, attribute, member))),
+                    .find_map(|member| select_values(spans.values(span, attribute, member))),
             }
         })
     }

@@ -8,22 +8,22 @@ use crate::ast::{Attribute, Intrinsic, Relation, Scope};
 use crate::value::Value;
 
 /// Indexed access to some or all spans of a trace.
-pub trait Spans {
+pub trait SpanSource {
     /// Returns the number of spans.
-    fn count(&self) -> usize;
+    fn span_count(&self) -> usize;
 
     /// Returns the IDs and timestamps of a span.
-    fn head(&self, span: usize) -> Head;
+    fn header(&self, span: usize) -> SpanHeader;
 
     /// Returns the number of events or links of a span, depending on `scope`.
-    fn members(&self, span: usize, scope: Scope) -> usize;
+    fn member_count(&self, span: usize, scope: Scope) -> usize;
 
     /// Returns the values of a span-local attribute. For event and link attributes, `member` is the index of
     /// the event or link.
-    fn values(&self, span: usize, attribute: &Attribute, member: usize) -> Values<'_>;
+    fn values(&self, span: usize, attribute: &Attribute, member: usize) -> AttributeValues<'_>;
 
     /// Returns the keys of a span's attributes in a scope.
-    fn names(&self, span: usize, scope: Scope) -> Vec<&str>;
+    fn attribute_names(&self, span: usize, scope: Scope) -> Vec<&str>;
 
     /// Returns the sampling weight of a span, which is the number of original spans that it represents.
     fn weight(&self, _span: usize) -> u64 {
@@ -33,11 +33,11 @@ pub trait Spans {
 
 /// The span fields needed to build the trace tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct SpanHeader {
     /// The span ID.
     pub id: [u8; 8],
     /// The parent span ID, or all zeros for a root span.
-    pub parent: [u8; 8],
+    pub parent_id: [u8; 8],
     /// Whether the span kind is `server`. A client span and a server span may share an ID.
     pub is_server: bool,
     /// The start time in Unix nanoseconds.
@@ -46,25 +46,25 @@ pub struct Head {
     pub end_ns: u64,
 }
 
-impl Head {
+impl SpanHeader {
     /// Returns the sort key for choosing among several root spans. The span with the greatest key is the root
     /// of the trace.
     #[must_use]
-    pub fn as_root(&self) -> (u64, u64, [u8; 8]) {
+    pub fn root_rank(&self) -> (u64, u64, [u8; 8]) {
         (self.end_ns.saturating_sub(self.start_ns), self.start_ns, self.id)
     }
 }
 
 /// The value of an attribute on one span: absent, a single value or a list.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Values<'a> {
+pub struct AttributeValues<'a> {
     /// The single value or the list elements. Empty if the attribute is absent.
     pub items: SmallVec<[Value<'a>; 1]>,
     /// Whether the attribute is a list. Distinguishes a one-element list from a single value.
     pub is_list: bool,
 }
 
-impl<'a> From<Value<'a>> for Values<'a> {
+impl<'a> From<Value<'a>> for AttributeValues<'a> {
     fn from(value: Value<'a>) -> Self {
         let mut items = SmallVec::new();
         if !matches!(value, Value::Nil) {
@@ -74,101 +74,109 @@ impl<'a> From<Value<'a>> for Values<'a> {
     }
 }
 
-impl Values<'_> {
+impl AttributeValues<'_> {
     /// Returns a copy that borrows the strings.
     #[must_use]
-    pub fn borrowed(&self) -> Values<'_> {
-        Values { items: self.items.iter().map(Value::borrowed).collect(), is_list: self.is_list }
+    pub fn borrowed(&self) -> AttributeValues<'_> {
+        AttributeValues { items: self.items.iter().map(Value::borrowed).collect(), is_list: self.is_list }
     }
 
     /// Converts borrowed strings into owned strings.
     #[must_use]
-    pub fn into_owned(self) -> Values<'static> {
-        Values { items: self.items.into_iter().map(Value::into_owned).collect(), is_list: self.is_list }
+    pub fn into_owned(self) -> AttributeValues<'static> {
+        AttributeValues {
+            items: self.items.into_iter().map(Value::into_owned).collect(),
+            is_list: self.is_list,
+        }
     }
 }
 
 /// The parent-child structure of a trace. Spans that are not connected to a root never match a structural
 /// operator.
 #[derive(Clone, Debug, Default)]
-pub struct Tree {
+pub struct TraceTree {
     /// The index of each span's parent.
     parents: Vec<Option<u32>>,
     /// For each span, the number of spans that have its ID as their parent ID.
-    children: Vec<u32>,
+    child_counts: Vec<u32>,
     /// The spans that are connected to a root, in depth-first preorder.
-    order: Vec<u32>,
+    preorder: Vec<u32>,
     /// The nested set numbers of each span: left, right and the parent's left.
-    nested: Vec<[i64; 3]>,
+    nested_set: Vec<[i64; 3]>,
     /// The root span with the longest duration.
     root: Option<usize>,
     duration_ns: i64,
 }
 
-impl Tree {
+impl TraceTree {
     /// Builds the tree of a trace.
     #[must_use]
-    pub fn new(spans: &dyn Spans) -> Self {
-        let heads: Vec<Head> = (0..spans.count()).map(|span| spans.head(span)).collect();
+    pub fn new(spans: &dyn SpanSource) -> Self {
+        let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|span| spans.header(span)).collect();
         // For each ID, the first non-server span and the first server span.
         let mut by_id: HashMap<[u8; 8], [Option<u32>; 2], foldhash::fast::RandomState> = HashMap::default();
-        let mut named: HashMap<[u8; 8], u32, foldhash::fast::RandomState> = HashMap::default();
-        for (at, head) in heads.iter().enumerate() {
-            by_id.entry(head.id).or_default()[usize::from(head.is_server)].get_or_insert(at as u32);
-            *named.entry(head.parent).or_default() += 1;
+        let mut children_by_parent_id: HashMap<[u8; 8], u32, foldhash::fast::RandomState> =
+            HashMap::default();
+        for (index, header) in headers.iter().enumerate() {
+            by_id.entry(header.id).or_default()[usize::from(header.is_server)].get_or_insert(index as u32);
+            *children_by_parent_id.entry(header.parent_id).or_default() += 1;
         }
-        let is_root = |head: &Head| head.parent == [0; 8];
-        let parent = |at: usize, head: &Head| {
-            let [other, server] = by_id.get(&head.parent).filter(|_| !is_root(head))?;
+        let is_root = |header: &SpanHeader| header.parent_id == [0; 8];
+        let parent = |index: usize, header: &SpanHeader| {
+            let [client, server] = by_id.get(&header.parent_id).filter(|_| !is_root(header))?;
             // If a client and a server span share an ID, the client is the parent of server spans and the
             // server is the parent of all others.
-            let parent = if head.is_server { other.or(*server) } else { server.or(*other) };
-            parent.filter(|parent| *parent as usize != at)
+            let parent = if header.is_server { client.or(*server) } else { server.or(*client) };
+            parent.filter(|parent| *parent as usize != index)
         };
-        let parents: Vec<Option<u32>> = heads.iter().enumerate().map(|(at, head)| parent(at, head)).collect();
-        let mut below: Vec<SmallVec<[u32; 2]>> = vec![SmallVec::new(); heads.len()];
-        for (at, parent) in parents.iter().enumerate() {
+        let parents: Vec<Option<u32>> =
+            headers.iter().enumerate().map(|(index, header)| parent(index, header)).collect();
+        let mut children: Vec<SmallVec<[u32; 2]>> = vec![SmallVec::new(); headers.len()];
+        for (index, parent) in parents.iter().enumerate() {
             if let Some(parent) = parent {
-                below[*parent as usize].push(at as u32);
+                children[*parent as usize].push(index as u32);
             }
         }
         let mut tree = Self {
-            children: heads.iter().map(|head| named.get(&head.id).copied().unwrap_or(0)).collect(),
-            order: Vec::with_capacity(heads.len()),
-            nested: vec![[0; 3]; heads.len()],
+            child_counts: headers
+                .iter()
+                .map(|header| children_by_parent_id.get(&header.id).copied().unwrap_or(0))
+                .collect(),
+            preorder: Vec::with_capacity(headers.len()),
+            nested_set: vec![[0; 3]; headers.len()],
             root: None,
             duration_ns: 0,
             parents,
         };
-        let mut number = 0;
-        for root in (0..heads.len()).filter(|at| is_root(&heads[*at])) {
-            tree.number(root, &below, &mut number);
+        let mut counter = 0;
+        for root in (0..headers.len()).filter(|index| is_root(&headers[*index])) {
+            tree.assign_nested_set(root, &children, &mut counter);
         }
-        let roots = (0..heads.len()).filter(|at| is_root(&heads[*at]));
-        tree.root = roots.max_by_key(|at| heads[*at].as_root());
-        let start = heads.iter().map(|head| head.start_ns).min().unwrap_or(0);
-        let end = heads.iter().map(|head| head.end_ns).max().unwrap_or(0);
+        let roots = (0..headers.len()).filter(|index| is_root(&headers[*index]));
+        tree.root = roots.max_by_key(|index| headers[*index].root_rank());
+        let start = headers.iter().map(|header| header.start_ns).min().unwrap_or(0);
+        let end = headers.iter().map(|header| header.end_ns).max().unwrap_or(0);
         tree.duration_ns = i64::try_from(end.saturating_sub(start)).unwrap_or(i64::MAX);
         tree
     }
 
     /// Assigns nested set numbers to a root and its descendants, and appends them to `preorder`.
-    fn number(&mut self, root: usize, below: &[SmallVec<[u32; 2]>], number: &mut i64) {
+    fn assign_nested_set(&mut self, root: usize, children: &[SmallVec<[u32; 2]>], counter: &mut i64) {
         let mut next = || {
-            *number += 1;
-            *number
+            *counter += 1;
+            *counter
         };
-        self.nested[root] = [next(), 0, -1];
-        self.order.push(root as u32);
+        self.nested_set[root] = [next(), 0, -1];
+        self.preorder.push(root as u32);
         let mut path = vec![(root, 0)];
         while let Some((span, child)) = path.last_mut() {
-            if let Some(child_at) = below[*span].get(*child).map(|at| *at as usize) {
+            if let Some(child_index) = children[*span].get(*child).map(|index| *index as usize) {
                 *child += 1;
-                self.nested[child_at] = [next(), 0, self.nested[*span][0]];
-                self.order.push(child_at as u32);
-                path.push((child_at, 0));
+                self.nested_set[child_index] = [next(), 0, self.nested_set[*span][0]];
+                self.preorder.push(child_index as u32);
+                path.push((child_index, 0));
             } else {
-                self.nested[*span][1] = next();
+                self.nested_set[*span][1] = next();
                 path.pop();
             }
         }
@@ -188,41 +196,46 @@ impl Tree {
     }
 
     /// Returns the value of an attribute that depends on other spans of the trace.
-    pub(crate) fn value<'a>(&self, spans: &'a dyn Spans, span: usize, attribute: &Attribute) -> Values<'a> {
+    pub(crate) fn attribute_values<'a>(
+        &self,
+        spans: &'a dyn SpanSource,
+        span: usize,
+        attribute: &Attribute,
+    ) -> AttributeValues<'a> {
         let field = match attribute {
             Attribute::Intrinsic(field) => *field,
-            Attribute::OfParent(of) => {
+            Attribute::OfParent(inner) => {
                 let parent = self.parent(span);
-                return parent.map_or_else(Values::default, |parent| spans.values(parent, of, 0));
+                return parent.map_or_else(AttributeValues::default, |parent| spans.values(parent, inner, 0));
             }
-            Attribute::Named(..) => return Values::default(),
+            Attribute::Named(..) => return AttributeValues::default(),
         };
-        let of_root = |attribute: &Attribute| match self.root {
+        let root_value = |attribute: &Attribute| match self.root {
             Some(root) => spans.values(root, attribute, 0),
             None => Value::text("").into(),
         };
-        let nested = |number: usize| Value::Int(self.nested[span][number]).into();
+        let nested_set_value = |field_index: usize| Value::Int(self.nested_set[span][field_index]).into();
         match field {
-            Intrinsic::ChildCount => Value::Int(i64::from(self.children[span])).into(),
+            Intrinsic::ChildCount => Value::Int(i64::from(self.child_counts[span])).into(),
             Intrinsic::TraceDuration => Value::Duration(self.duration_ns).into(),
-            Intrinsic::RootName => of_root(&Attribute::Intrinsic(Intrinsic::Name)),
-            Intrinsic::RootService => of_root(&service_name()),
-            Intrinsic::NestedSetLeft => nested(0),
-            Intrinsic::NestedSetRight => nested(1),
-            Intrinsic::NestedSetParent => nested(2),
-            _ => Values::default(),
+            Intrinsic::RootName => root_value(&Attribute::Intrinsic(Intrinsic::Name)),
+            Intrinsic::RootService => root_value(&service_name()),
+            Intrinsic::NestedSetLeft => nested_set_value(0),
+            Intrinsic::NestedSetRight => nested_set_value(1),
+            Intrinsic::NestedSetParent => nested_set_value(2),
+            _ => AttributeValues::default(),
         }
     }
 
     /// Returns whether a span is connected to a root.
-    fn hangs(&self, span: u32) -> bool {
-        self.nested[span as usize][0] > 0
+    fn is_attached(&self, span: u32) -> bool {
+        self.nested_set[span as usize][0] > 0
     }
 
     /// Returns the `candidates` that have the given relation to at least one of `targets`.
-    pub(crate) fn related(&self, of: &[u32], relation: Relation, to: &[u32]) -> Vec<u32> {
+    pub(crate) fn filter_related(&self, candidates: &[u32], relation: Relation, targets: &[u32]) -> Vec<u32> {
         let mut marks = vec![0u32; self.parents.len()];
-        let marked = to.iter().filter(|span| self.hangs(**span));
+        let marked = targets.iter().filter(|span| self.is_attached(**span));
         match relation {
             Relation::Child | Relation::Descendant => marked.for_each(|span| marks[*span as usize] = 1),
             Relation::Parent | Relation::Ancestor | Relation::Sibling => {
@@ -236,15 +249,15 @@ impl Tree {
         }
         match relation {
             Relation::Descendant => {
-                for span in &self.order {
+                for span in &self.preorder {
                     if let Some(parent) = self.parents[*span as usize] {
-                        let above = marks[parent as usize];
-                        marks[*span as usize] |= (above & 1) << 1 | above & 2;
+                        let parent_mark = marks[parent as usize];
+                        marks[*span as usize] |= (parent_mark & 1) << 1 | parent_mark & 2;
                     }
                 }
             }
             Relation::Ancestor => {
-                for span in self.order.iter().rev() {
+                for span in self.preorder.iter().rev() {
                     if let Some(parent) = self.parents[*span as usize] {
                         marks[parent as usize] |= u32::from(marks[*span as usize] > 0);
                     }
@@ -252,19 +265,19 @@ impl Tree {
             }
             _ => {}
         }
-        let stands = |span: &u32| {
-            let (at, parent) = (*span as usize, self.parents[*span as usize]);
+        let is_related = |span: &u32| {
+            let (index, parent) = (*span as usize, self.parents[*span as usize]);
             match relation {
                 Relation::Child => parent.is_some_and(|parent| marks[parent as usize] > 0),
-                Relation::Descendant => marks[at] & 2 > 0,
-                Relation::Parent | Relation::Ancestor => marks[at] > 0,
+                Relation::Descendant => marks[index] & 2 > 0,
+                Relation::Parent | Relation::Ancestor => marks[index] > 0,
                 Relation::Sibling => {
-                    let own = u32::from(to.binary_search(span).is_ok());
-                    marks[parent.map_or(self.parents.len(), |parent| parent as usize)] > own
+                    let self_count = u32::from(targets.binary_search(span).is_ok());
+                    marks[parent.map_or(self.parents.len(), |parent| parent as usize)] > self_count
                 }
             }
         };
-        of.iter().filter(|span| self.hangs(**span) && stands(span)).copied().collect()
+        candidates.iter().filter(|span| self.is_attached(**span) && is_related(span)).copied().collect()
     }
 }
 
@@ -279,7 +292,7 @@ pub fn service_name() -> Attribute {
 
 impl Attribute {
     /// Returns the value that responses show for this attribute if a span has no events or links.
-    pub(crate) fn of_none(&self) -> Value<'static> {
+    pub(crate) fn missing_value(&self) -> Value<'static> {
         match self {
             Self::Intrinsic(Intrinsic::EventName | Intrinsic::LinkState) => Value::text(""),
             Self::Intrinsic(Intrinsic::EventTimeSinceStart) => Value::Duration(0),
@@ -291,8 +304,8 @@ impl Attribute {
 
     /// Returns the group value for spans without this attribute. Like `missing_value`, but `Nil` becomes the
     /// string `nil`.
-    pub(crate) fn of_none_as_text(&self) -> Value<'static> {
-        match self.of_none() {
+    pub(crate) fn missing_group_value(&self) -> Value<'static> {
+        match self.missing_value() {
             Value::Nil => Value::text("nil"),
             value => value,
         }

@@ -32,7 +32,7 @@ pub enum Value<'a> {
 
 /// The status of a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "they are what they are called")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Status {
     Unset,
     Ok,
@@ -41,7 +41,7 @@ pub enum Status {
 
 /// The kind of a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "they are what they are called")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Kind {
     Unspecified,
     Internal,
@@ -59,14 +59,14 @@ impl Status {
     pub fn of_number(number: u64) -> Self {
         usize::try_from(number)
             .ok()
-            .and_then(|at| Self::ALL.get(at))
+            .and_then(|index| Self::ALL.get(index))
             .map_or(Self::Unset, |(status, _)| *status)
     }
 
     /// Looks up a status by its TraceQL keyword.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == name).map(|(status, _)| *status)
+        Self::ALL.iter().find(|(_, candidate)| *candidate == name).map(|(status, _)| *status)
     }
 
     /// Returns the TraceQL keyword.
@@ -91,14 +91,14 @@ impl Kind {
     pub fn of_number(number: u64) -> Self {
         usize::try_from(number)
             .ok()
-            .and_then(|at| Self::ALL.get(at))
+            .and_then(|index| Self::ALL.get(index))
             .map_or(Self::Unspecified, |(kind, _)| *kind)
     }
 
     /// Looks up a kind by its TraceQL keyword.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind)
+        Self::ALL.iter().find(|(_, candidate)| *candidate == name).map(|(kind, _)| *kind)
     }
 
     /// Returns the TraceQL keyword.
@@ -129,7 +129,7 @@ impl<'a> Value<'a> {
     pub fn into_owned(self) -> Value<'static> {
         match self {
             Self::Nil => Value::Nil,
-            Self::Bool(truth) => Value::Bool(truth),
+            Self::Bool(boolean) => Value::Bool(boolean),
             Self::Int(number) => Value::Int(number),
             Self::Float(number) => Value::Float(number),
             Self::Duration(nanos) => Value::Duration(nanos),
@@ -150,11 +150,13 @@ impl<'a> Value<'a> {
     }
 
     /// Compares two numbers or two strings. Returns `None` for other types and for NaN.
-    fn order(&self, other: &Value<'_>) -> Option<Ordering> {
+    fn compare_ordered(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a) | Self::Duration(a), Value::Int(b) | Value::Duration(b)) => Some(a.cmp(b)),
-            (Self::Int(a) | Self::Duration(a), Value::Float(b)) => order_int(*a, *b),
-            (Self::Float(a), Value::Int(b) | Value::Duration(b)) => order_int(*b, *a).map(Ordering::reverse),
+            (Self::Int(a) | Self::Duration(a), Value::Float(b)) => compare_int_to_float(*a, *b),
+            (Self::Float(a), Value::Int(b) | Value::Duration(b)) => {
+                compare_int_to_float(*b, *a).map(Ordering::reverse)
+            }
             (Self::Float(a), Value::Float(b)) => a.partial_cmp(b),
             (Self::Text(a), Value::Text(b)) => Some(a.as_bytes().cmp(b.as_bytes())),
             _ => None,
@@ -175,7 +177,7 @@ impl<'a> Value<'a> {
             return (op == Op::Equal && are_equal) || (op == Op::NotEqual && !are_equal);
         }
         let are_numbers = || self.number().is_some() && other.number().is_some();
-        let Some(order) = self.order(other) else {
+        let Some(order) = self.compare_ordered(other) else {
             // NaN is not equal to anything.
             return op == Op::NotEqual && are_numbers();
         };
@@ -187,7 +189,7 @@ impl<'a> Value<'a> {
     /// operand is.
     #[must_use]
     pub fn compute(&self, op: Op, other: &Value<'_>) -> Option<Value<'static>> {
-        let whole = |a: i64, b: i64| match op {
+        let integer_op = |a: i64, b: i64| match op {
             Op::Add => a.checked_add(b),
             Op::Subtract => a.checked_sub(b),
             Op::Multiply => a.checked_mul(b),
@@ -197,9 +199,9 @@ impl<'a> Value<'a> {
             _ => None,
         };
         match (self, other) {
-            (Self::Int(a), Value::Int(b)) => whole(*a, *b).map(Value::Int),
+            (Self::Int(a), Value::Int(b)) => integer_op(*a, *b).map(Value::Int),
             (Self::Int(a) | Self::Duration(a), Value::Int(b) | Value::Duration(b)) => {
-                whole(*a, *b).map(Value::Duration)
+                integer_op(*a, *b).map(Value::Duration)
             }
             _ => Some(Value::Float(op.arithmetic()?.apply(self.number()?, other.number()?))),
         }
@@ -222,7 +224,7 @@ impl<'a> Value<'a> {
     fn bits(&self) -> u64 {
         match self {
             Self::Nil | Self::Text(_) => 0,
-            Self::Bool(truth) => u64::from(*truth),
+            Self::Bool(boolean) => u64::from(*boolean),
             Self::Int(number) | Self::Duration(number) => *number as u64,
             Self::Float(number) => number.to_bits(),
             Self::Status(status) => *status as u64,
@@ -257,23 +259,23 @@ impl<'a> Value<'a> {
             4 => Value::Duration(bits as i64),
             6 => Value::Status(Status::of_number(bits)),
             7 => Value::Kind(Kind::of_number(bits)),
-            _ => return Err(CodecError::Invalid("unknown type of a value")),
+            _ => return Err(CodecError::Invalid("unknown TraceQL value type")),
         })
     }
 }
 
 /// Compares an integer with a float exactly, without rounding the integer.
-fn order_int(whole: i64, other: f64) -> Option<Ordering> {
-    const BEYOND: f64 = 9_223_372_036_854_775_808.0;
-    if other.is_nan() {
+fn compare_int_to_float(integer: i64, float: f64) -> Option<Ordering> {
+    const I64_OVERFLOW: f64 = 9_223_372_036_854_775_808.0;
+    if float.is_nan() {
         None
-    } else if other >= BEYOND {
+    } else if float >= I64_OVERFLOW {
         Some(Ordering::Less)
-    } else if other < -BEYOND {
+    } else if float < -I64_OVERFLOW {
         Some(Ordering::Greater)
     } else {
-        let truncated = other.trunc();
-        Some(whole.cmp(&(truncated as i64)).then_with(|| truncated.total_cmp(&other)))
+        let truncated = float.trunc();
+        Some(integer.cmp(&(truncated as i64)).then_with(|| truncated.total_cmp(&float)))
     }
 }
 
@@ -318,11 +320,11 @@ impl fmt::Display for Value<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nil => f.write_str("nil"),
-            Self::Bool(truth) => write!(f, "{truth}"),
+            Self::Bool(boolean) => write!(f, "{boolean}"),
             Self::Int(i64::MIN) => f.write_str("minInt"),
             Self::Int(number) => write!(f, "{number}"),
             Self::Float(number) => write!(f, "{number:?}"),
-            Self::Duration(nanos) => f.write_str(&duration_text(*nanos)),
+            Self::Duration(nanos) => f.write_str(&format_duration(*nanos)),
             Self::Text(text) => write_quoted(text, f),
             Self::Status(status) => f.write_str(status.name()),
             Self::Kind(kind) => f.write_str(kind.name()),
@@ -348,23 +350,23 @@ pub(crate) fn write_quoted(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Resul
 
 /// Formats nanoseconds as Tempo and Go do, for example `1m30s`, `45.5ms` or `0s`.
 #[must_use]
-pub fn duration_text(nanos: i64) -> String {
+pub fn format_duration(nanos: i64) -> String {
     let size = nanos.unsigned_abs();
     let sign = if nanos < 0 { "-" } else { "" };
     let decimal = |unit: u64| {
         let text = format!("{}.{:0width$}", size / unit, size % unit, width = unit.ilog10() as usize);
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     };
-    const SECOND: u64 = 1_000_000_000;
+    const SECOND_NS: u64 = 1_000_000_000;
     match size {
         0 => "0s".to_owned(),
         1..1_000 => format!("{sign}{size}ns"),
         1_000..1_000_000 => format!("{sign}{}µs", decimal(1_000)),
-        1_000_000..SECOND => format!("{sign}{}ms", decimal(1_000_000)),
+        1_000_000..SECOND_NS => format!("{sign}{}ms", decimal(1_000_000)),
         _ => {
-            let (hours, minutes) = (size / SECOND / 3600, size / SECOND / 60 % 60);
-            let rest = size % (60 * SECOND);
-            let seconds = format!("{}.{:09}", rest / SECOND, rest % SECOND);
+            let (hours, minutes) = (size / SECOND_NS / 3600, size / SECOND_NS / 60 % 60);
+            let rest = size % (60 * SECOND_NS);
+            let seconds = format!("{}.{:09}", rest / SECOND_NS, rest % SECOND_NS);
             let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
             match (hours, minutes) {
                 (0, 0) => format!("{sign}{seconds}s"),
@@ -377,7 +379,7 @@ pub fn duration_text(nanos: i64) -> String {
 
 /// Parses a duration such as `1h30m`, `1.5s` or `100µs` into nanoseconds.
 #[must_use]
-pub fn read_duration(text: &str) -> Option<i64> {
+pub fn parse_duration_literal(text: &str) -> Option<i64> {
     const UNITS: [(&str, f64); 10] = [
         ("ns", 1.0),
         ("us", 1e3),
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_stays_whole_where_it_can() {
+    fn integer_arithmetic_yields_integers() {
         let text = |a: Value<'_>, op, b: Value<'_>| a.compute(op, &b).map(|value| value.to_string());
         assert_eq!(text(Value::Int(7), Op::Divide, Value::Int(2)).as_deref(), Some("3"));
         assert_eq!(text(Value::Int(7), Op::Divide, Value::Float(2.0)).as_deref(), Some("3.5"));
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_written_as_they_are_read() {
+    fn durations_round_trip() {
         let cases = [
             (0, "0s"),
             (1, "1ns"),
@@ -445,18 +447,18 @@ mod tests {
             (5_400_000_000_000, "1h30m0s"),
         ];
         for (nanos, text) in cases {
-            assert_eq!(duration_text(nanos), text);
-            assert_eq!(read_duration(text), Some(nanos), "{text}");
+            assert_eq!(format_duration(nanos), text);
+            assert_eq!(parse_duration_literal(text), Some(nanos), "{text}");
         }
-        assert_eq!(duration_text(-1_500_000_000), "-1.5s");
-        assert_eq!(read_duration("1w2d"), Some(777_600_000_000_000));
-        for wrong in ["", "5x", "s", "1.2.3s", "5"] {
-            assert_eq!(read_duration(wrong), None, "{wrong}");
+        assert_eq!(format_duration(-1_500_000_000), "-1.5s");
+        assert_eq!(parse_duration_literal("1w2d"), Some(777_600_000_000_000));
+        for invalid in ["", "5x", "s", "1.2.3s", "5"] {
+            assert_eq!(parse_duration_literal(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn values_travel() {
+    fn encoding_round_trips() {
         let values = [
             Value::Nil,
             Value::Bool(true),

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use tricord_wire::proto::metadata as pb;
 
-use crate::disk::Disk;
+use crate::disk::DiskUsage;
 use crate::{
-    ClusterView, DrainView, Level, MemberView, NodeView, ProcessView, ShardState, ShardView, TenantView,
-    sentences,
+    ClusterView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardState, ShardView,
+    TenantView, sentences,
 };
 
 /// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
 /// each member several times per second.
-const ANSWER_LIMIT_MS: u64 = 3_000;
+const LIVENESS_TIMEOUT_MS: u64 = 3_000;
 
 /// The status response, with lookup tables for its nodes and replicas.
-struct Facts<'a> {
+struct StatusIndex<'a> {
     status: &'a pb::MetadataStatusResponse,
     map: pb::ShardMap,
     alive: HashSet<u64>,
@@ -28,34 +28,35 @@ impl ClusterView {
     /// Builds the view from the metadata service's status response.
     #[must_use]
     pub fn new(status: &pb::MetadataStatusResponse) -> Self {
-        let facts = Facts::new(status);
-        let shards: Vec<ShardView> = facts.map.shards.iter().map(|shard| facts.shard(shard)).collect();
-        let nodes: Vec<NodeView> = facts.map.nodes.iter().map(|node| facts.node(node, &shards)).collect();
+        let index = StatusIndex::new(status);
+        let shards: Vec<ShardView> = index.map.shards.iter().map(|shard| index.shard_view(shard)).collect();
+        let nodes: Vec<NodeView> =
+            index.map.nodes.iter().map(|node| index.node_view(node, &shards)).collect();
         let mut shard_states = BTreeMap::new();
         for shard in &shards {
             *shard_states.entry(shard.state).or_insert(0) += 1;
         }
         let mut view = Self {
-            cluster_id: facts.map.cluster_id.clone(),
-            version: facts.map.version,
-            replicas: facts.map.replicas,
-            min_insync: facts.map.min_insync,
+            cluster_id: index.map.cluster_id.clone(),
+            version: index.map.version,
+            replicas: index.map.replicas,
+            min_insync: index.map.min_insync,
             leader: status.leader,
             term: status.raft_term,
-            level: Level::Ok,
+            level: HealthLevel::Ok,
             headline: String::new(),
             notes: Vec::new(),
             shard_states,
             copies_joining: shards.iter().map(|shard| shard.joining.len()).sum(),
             copies_waiting: nodes.iter().filter(|node| node.alive).map(|node| node.waiting).sum(),
-            members: members(status),
+            members: member_views(status),
             nodes,
             shards,
-            processes: status.processes.iter().map(process).collect(),
-            tenants: status.tenants.iter().map(tenant).collect(),
-            format_level: facts.map.format_level.max(1),
+            processes: status.processes.iter().map(process_view).collect(),
+            tenants: status.tenants.iter().map(tenant_view).collect(),
+            format_level: index.map.format_level.max(1),
         };
-        sentences::add(&mut view, &status.behind, facts.map.restoring.as_deref());
+        sentences::summarize(&mut view, &status.behind, index.map.restoring.as_deref());
         view
     }
 
@@ -66,12 +67,12 @@ impl ClusterView {
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> StatusIndex<'a> {
     fn new(status: &'a pb::MetadataStatusResponse) -> Self {
         let map = status.map.clone().unwrap_or_default();
         let replicas = status.reports.iter();
-        let replicas =
-            replicas.flat_map(|node| node.replicas.iter().map(|one| ((node.node, one.shard), one)));
+        let replicas = replicas
+            .flat_map(|node| node.replicas.iter().map(|replica| ((node.node, replica.shard), replica)));
         Self {
             status,
             alive: map.nodes.iter().filter(|node| node.alive).map(|node| node.node).collect(),
@@ -83,7 +84,7 @@ impl<'a> Facts<'a> {
 
     /// Returns the nodes on which placement wants the shard's replicas. Falls back to the current replicas if
     /// the leader does not report targets.
-    fn homes(&self, shard: &pb::ShardConfig) -> Vec<u64> {
+    fn target_nodes(&self, shard: &pb::ShardConfig) -> Vec<u64> {
         match self.status.homes.get(shard.shard as usize) {
             Some(homes) => homes.nodes.clone(),
             None => shard.in_sync.iter().chain(&shard.joining).copied().collect(),
@@ -96,12 +97,12 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the node and the number of snapshot bytes that it has received, if a transfer is in progress.
-    fn arrived(&self, shard: &pb::ShardConfig, node: u64) -> Option<(u64, u64)> {
+    fn snapshot_progress(&self, shard: &pb::ShardConfig, node: u64) -> Option<(u64, u64)> {
         let bytes = self.replicas.get(&(node, shard.shard))?.arrived_bytes;
         (bytes > 0).then_some((node, bytes))
     }
 
-    fn state(&self, shard: &pb::ShardConfig) -> ShardState {
+    fn shard_state(&self, shard: &pb::ShardConfig) -> ShardState {
         let live = shard.in_sync.iter().filter(|node| self.alive.contains(node)).count();
         match live {
             0 => ShardState::Down,
@@ -112,38 +113,42 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn shard(&self, shard: &pb::ShardConfig) -> ShardView {
-        let homes = self.homes(shard);
-        let holders = shard.in_sync.iter().chain(&shard.joining);
-        let holds = |node: &u64| shard.in_sync.contains(node) || shard.joining.contains(node);
+    fn shard_view(&self, shard: &pb::ShardConfig) -> ShardView {
+        let target_nodes = self.target_nodes(shard);
+        let replica_nodes = shard.in_sync.iter().chain(&shard.joining);
+        let has_replica = |node: &u64| shard.in_sync.contains(node) || shard.joining.contains(node);
         let mut view = ShardView {
             shard: shard.shard,
             epoch: shard.epoch,
             primary: shard.primary,
             in_sync: shard.in_sync.clone(),
             joining: shard.joining.clone(),
-            waiting: homes.iter().copied().filter(|node| !holds(node)).collect(),
-            leaving: shard.in_sync.iter().copied().filter(|node| !homes.contains(node)).collect(),
-            state: self.state(shard),
-            lag: holders.map(|node| (*node, self.lag(shard, *node))).collect(),
-            arrived_bytes: shard.joining.iter().filter_map(|node| self.arrived(shard, *node)).collect(),
+            waiting: target_nodes.iter().copied().filter(|node| !has_replica(node)).collect(),
+            leaving: shard.in_sync.iter().copied().filter(|node| !target_nodes.contains(node)).collect(),
+            state: self.shard_state(shard),
+            lag: replica_nodes.map(|node| (*node, self.lag(shard, *node))).collect(),
+            arrived_bytes: shard
+                .joining
+                .iter()
+                .filter_map(|node| self.snapshot_progress(shard, *node))
+                .collect(),
             series: self.replicas.get(&(shard.primary, shard.shard)).map(|replica| replica.series),
             todo: Vec::new(),
         };
-        view.todo = sentences::todo(&view, &self.alive);
+        view.todo = sentences::pending_steps(&view, &self.alive);
         view
     }
 
-    fn node(&self, node: &pb::NodeInfo, shards: &[ShardView]) -> NodeView {
+    fn node_view(&self, node: &pb::NodeInfo, shards: &[ShardView]) -> NodeView {
         let address = node.address.clone().unwrap_or_default();
         let report = self.reports.get(&node.node);
         let count = |list: fn(&ShardView) -> &[u64]| {
             shards.iter().filter(|shard| list(shard).contains(&node.node)).count()
         };
-        let stores = matches!(address.role.as_str(), "querier" | "all");
+        let is_data_node = matches!(address.role.as_str(), "querier" | "all");
         let absent = self.status.absent.iter().find(|absent| absent.node == node.node && !node.alive);
         let disk = report.and_then(|report| {
-            Disk::told(report.disk_total_bytes, report.disk_free_bytes, report.disk_used_bytes)
+            DiskUsage::from_reported(report.disk_total_bytes, report.disk_free_bytes, report.disk_used_bytes)
         });
         let drain = self.status.drains.iter().find(|drain| drain.node == node.node && node.draining);
         NodeView {
@@ -155,19 +160,19 @@ impl<'a> Facts<'a> {
             version: address.version,
             alive: node.alive,
             draining: node.draining,
-            stores,
+            stores: is_data_node,
             heartbeat_age_ms: report.map(|report| report.heartbeat_age_ms),
             disk_used_bytes: report.map(|report| report.disk_used_bytes),
             disk_free_bytes: report.map(|report| report.disk_free_bytes),
             disk_total_bytes: disk.map(|disk| disk.total).filter(|total| *total > 0),
-            disk_room_bytes: disk.filter(|_| stores).map(|disk| disk.room()),
+            disk_room_bytes: disk.filter(|_| is_data_node).map(|disk| disk.available_bytes()),
             gone_in_ms: absent.map(|absent| absent.gone_in_ms),
             primaries: shards.iter().filter(|shard| shard.primary == node.node).count(),
             copies: count(|shard| &shard.in_sync),
             joining: count(|shard| &shard.joining),
             waiting: count(|shard| &shard.waiting),
             leaving: count(|shard| &shard.leaving),
-            series: report.map(|report| series(report, shards)),
+            series: report.map(|report| active_series(report, shards)),
             drain: drain.map(|drain| DrainView {
                 left: drain.remaining,
                 of: drain.began_with,
@@ -179,15 +184,15 @@ impl<'a> Facts<'a> {
 
 /// Sums the active series of the replicas that the shard map still assigns to the node. Node reports can be
 /// slightly older than the map.
-fn series(report: &pb::NodeReport, shards: &[ShardView]) -> u64 {
-    let has =
+fn active_series(report: &pb::NodeReport, shards: &[ShardView]) -> u64 {
+    let has_replica =
         |shard: &ShardView| shard.in_sync.contains(&report.node) || shard.joining.contains(&report.node);
     let replicas = report.replicas.iter();
-    let replicas = replicas.filter(|replica| shards.get(replica.shard as usize).is_some_and(has));
+    let replicas = replicas.filter(|replica| shards.get(replica.shard as usize).is_some_and(has_replica));
     replicas.map(|replica| replica.series).sum()
 }
 
-fn process(report: &pb::ProcessReport) -> ProcessView {
+fn process_view(report: &pb::ProcessReport) -> ProcessView {
     let address = report.address.clone().unwrap_or_default();
     ProcessView {
         role: address.role,
@@ -198,25 +203,26 @@ fn process(report: &pb::ProcessReport) -> ProcessView {
     }
 }
 
-fn tenant(of: &pb::TenantUse) -> TenantView {
+fn tenant_view(usage: &pb::TenantUse) -> TenantView {
     TenantView {
-        tenant: of.tenant.clone(),
-        series: of.series,
-        items_per_s: of.items_per_s,
-        refused: of.refused.iter().map(|refused| (refused.reason.clone(), refused.items)).collect(),
+        tenant: usage.tenant.clone(),
+        series: usage.series,
+        items_per_s: usage.items_per_s,
+        refused: usage.refused.iter().map(|rejected| (rejected.reason.clone(), rejected.items)).collect(),
     }
 }
 
-fn members(status: &pb::MetadataStatusResponse) -> Vec<MemberView> {
+fn member_views(status: &pb::MetadataStatusResponse) -> Vec<MemberView> {
     // An older leader reports no contact times at all, not even for itself.
-    let tells = status.members.iter().any(|member| member.heard_age_ms.is_some());
+    let reports_liveness = status.members.iter().any(|member| member.heard_age_ms.is_some());
     let view = |member: &pb::MemberStatus| MemberView {
         id: member.member,
         rpc: member.rpc.clone(),
         voter: member.voter,
         leader: member.member == status.leader,
         heard_age_ms: member.heard_age_ms,
-        answers: tells.then(|| member.heard_age_ms.is_some_and(|age_ms| age_ms <= ANSWER_LIMIT_MS)),
+        answers: reports_liveness
+            .then(|| member.heard_age_ms.is_some_and(|age_ms| age_ms <= LIVENESS_TIMEOUT_MS)),
     };
     status.members.iter().map(view).collect()
 }

@@ -5,13 +5,13 @@ use tricord_wire::proto::metadata as pb;
 
 /// Base amount of space to keep free, because compaction writes new files before it deletes the old ones. The
 /// total reserve is capped at a tenth of the disk.
-const LEAST_SPARE: u64 = 256 << 20;
+const MIN_FREE_BYTES: u64 = 256 << 20;
 /// The reserve grows by the size of the stored data divided by this value.
-const SPARE_PART: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 /// A data node's disk usage, as reported in its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disk {
+pub struct DiskUsage {
     /// Size of the file system in bytes, or 0 if the node's version does not report it.
     pub total: u64,
     /// Free bytes available to the node.
@@ -22,52 +22,52 @@ pub struct Disk {
 
 /// How close a disk is to being full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fill {
+pub enum DiskPressure {
     /// The disk has enough free space.
-    Fine,
+    Normal,
     /// The disk receives no more replicas, or is close to that point.
-    Low,
+    NearlyFull,
     /// Writes fail, or are about to.
     Full,
 }
 
-impl Disk {
+impl DiskUsage {
     /// Creates the usage from reported byte counts. Returns `None` if the node has not reported its disk yet.
     #[must_use]
-    pub fn told(total: u64, free: u64, used: u64) -> Option<Self> {
+    pub fn from_reported(total: u64, free: u64, used: u64) -> Option<Self> {
         (total > 0 || free > 0).then_some(Self { total, free, used })
     }
 
     /// Reads the usage from a heartbeat. Returns `None` if the heartbeat has no disk statistics.
     #[must_use]
-    pub fn of(said: &pb::HeartbeatRequest) -> Option<Self> {
-        Self::told(said.disk_total_bytes, said.disk_free_bytes, said.disk_used_bytes)
+    pub fn from_heartbeat(heartbeat: &pb::HeartbeatRequest) -> Option<Self> {
+        Self::from_reported(heartbeat.disk_total_bytes, heartbeat.disk_free_bytes, heartbeat.disk_used_bytes)
     }
 
     /// Returns the number of bytes that must stay free.
-    fn spare(&self) -> u64 {
-        let of_data = LEAST_SPARE.saturating_add(self.used / SPARE_PART);
-        if self.total == 0 { of_data } else { of_data.min(self.total / 10) }
+    fn reserved_bytes(&self) -> u64 {
+        let by_data = MIN_FREE_BYTES.saturating_add(self.used / RESERVE_DIVISOR);
+        if self.total == 0 { by_data } else { by_data.min(self.total / 10) }
     }
 
     /// Returns how many bytes of data can be added without using the reserve.
     #[must_use]
-    pub fn room(&self) -> u64 {
-        let by_data = self.free.saturating_sub(LEAST_SPARE.saturating_add(self.used / SPARE_PART));
+    pub fn available_bytes(&self) -> u64 {
+        let by_data = self.free.saturating_sub(MIN_FREE_BYTES.saturating_add(self.used / RESERVE_DIVISOR));
         // The added data increases the reserve too.
-        let by_data = by_data / (SPARE_PART + 1) * SPARE_PART;
-        let by_size = if self.total == 0 { 0 } else { self.free.saturating_sub(self.total / 10) };
-        by_data.max(by_size)
+        let by_data = by_data / (RESERVE_DIVISOR + 1) * RESERVE_DIVISOR;
+        let by_disk_size = if self.total == 0 { 0 } else { self.free.saturating_sub(self.total / 10) };
+        by_data.max(by_disk_size)
     }
 
     /// Classifies the free space relative to the reserve.
     #[must_use]
-    pub fn fill(&self) -> Fill {
-        let spare = self.spare();
+    pub fn pressure(&self) -> DiskPressure {
+        let reserved = self.reserved_bytes();
         match self.free {
-            free if free <= spare / 8 => Fill::Full,
-            free if free <= spare + spare / 2 => Fill::Low,
-            _ => Fill::Fine,
+            free if free <= reserved / 8 => DiskPressure::Full,
+            free if free <= reserved + reserved / 2 => DiskPressure::NearlyFull,
+            _ => DiskPressure::Normal,
         }
     }
 }
@@ -79,28 +79,42 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     #[test]
-    fn a_tenth_of_a_disk_full_of_data_stays_free() {
-        let disk = |free| Disk { total: 1_000 * GIB, free: free * GIB, used: (1_000 - free) * GIB };
-        assert_eq!(disk(300).room(), 200 * GIB);
-        assert_eq!((disk(300).fill(), disk(140).fill(), disk(5).fill()), (Fill::Fine, Fill::Low, Fill::Full));
-        assert_eq!(disk(90).room(), 0);
+    fn reserves_a_tenth_of_a_mostly_used_disk() {
+        let disk = |free| DiskUsage { total: 1_000 * GIB, free: free * GIB, used: (1_000 - free) * GIB };
+        assert_eq!(disk(300).available_bytes(), 200 * GIB);
+        assert_eq!(
+            (disk(300).pressure(), disk(140).pressure(), disk(5).pressure()),
+            (DiskPressure::Normal, DiskPressure::NearlyFull, DiskPressure::Full)
+        );
+        assert_eq!(disk(90).available_bytes(), 0);
     }
 
     #[test]
-    fn little_data_needs_little_room_beside_it() {
+    fn reserve_is_small_for_little_data() {
         // A workstation whose disk is nearly full of unrelated files.
-        let disk = Disk { total: 1_000 * GIB, free: 10 * GIB, used: 1 << 20 };
-        assert!(disk.fill() == Fill::Fine && disk.room() > 8 * GIB, "{}", disk.room());
-        let small = Disk { total: 200 << 20, free: 190 << 20, used: 1 << 20 };
-        assert!(small.fill() == Fill::Fine && small.room() == 170 << 20, "{}", small.room());
-        let older = Disk { total: 0, free: 10 * GIB, used: 0 };
-        assert!(older.fill() == Fill::Fine && older.room() > 8 * GIB, "a build that does not tell the size");
+        let disk = DiskUsage { total: 1_000 * GIB, free: 10 * GIB, used: 1 << 20 };
+        assert!(
+            disk.pressure() == DiskPressure::Normal && disk.available_bytes() > 8 * GIB,
+            "{}",
+            disk.available_bytes()
+        );
+        let small = DiskUsage { total: 200 << 20, free: 190 << 20, used: 1 << 20 };
+        assert!(
+            small.pressure() == DiskPressure::Normal && small.available_bytes() == 170 << 20,
+            "{}",
+            small.available_bytes()
+        );
+        let older = DiskUsage { total: 0, free: 10 * GIB, used: 0 };
+        assert!(
+            older.pressure() == DiskPressure::Normal && older.available_bytes() > 8 * GIB,
+            "older versions do not report the disk size"
+        );
     }
 
     #[test]
-    fn a_full_disk_is_not_taken_for_one_that_is_not_known() {
-        assert_eq!(Disk::told(0, 0, 5), None);
-        let full = Disk::told(GIB, 0, GIB).unwrap();
-        assert_eq!((full.fill(), full.room()), (Fill::Full, 0));
+    fn distinguishes_full_disk_from_unreported_disk() {
+        assert_eq!(DiskUsage::from_reported(0, 0, 5), None);
+        let full = DiskUsage::from_reported(GIB, 0, GIB).unwrap();
+        assert_eq!((full.pressure(), full.available_bytes()), (DiskPressure::Full, 0));
     }
 }

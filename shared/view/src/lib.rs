@@ -12,7 +12,7 @@ pub mod disk;
 mod sentences;
 mod words;
 
-pub use words::{bytes, many, noun};
+pub use words::{format_bytes, format_count, pluralize};
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub struct ClusterView {
     /// The Raft term of the metadata group.
     pub term: u64,
     /// Overall health of the cluster.
-    pub level: Level,
+    pub level: HealthLevel,
     /// The most severe status message.
     pub headline: String,
     /// The remaining status messages, most severe first.
@@ -90,7 +90,7 @@ pub struct TenantView {
 /// Overall cluster health, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub enum HealthLevel {
     /// All replicas are in sync and on their target nodes.
     Ok,
     /// No replica is missing, but an operation such as a drain or an upgrade is in progress, or the
@@ -247,9 +247,9 @@ pub struct ShardView {
 impl ShardView {
     /// Returns the largest replication lag among the replicas other than the primary.
     #[must_use]
-    pub fn worst_lag(&self) -> Option<u64> {
-        let others = self.lag.iter().filter(|(node, _)| **node != self.primary);
-        others.filter_map(|(_, lag)| *lag).max()
+    pub fn max_lag(&self) -> Option<u64> {
+        let followers = self.lag.iter().filter(|(node, _)| **node != self.primary);
+        followers.filter_map(|(_, lag)| *lag).max()
     }
 }
 

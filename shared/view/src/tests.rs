@@ -6,7 +6,7 @@ use super::*;
 
 /// Returns the status of four data nodes. Every shard has 10 entries and replicas on nodes 1, 2 and 3, with
 /// node 1 as the primary.
-fn healthy(shards: u32) -> pb::MetadataStatusResponse {
+fn healthy_status(shards: u32) -> pb::MetadataStatusResponse {
     let node = |node: u64| pb::NodeInfo {
         node,
         address: Some(pb::NodeAddress {
@@ -61,7 +61,7 @@ fn healthy(shards: u32) -> pb::MetadataStatusResponse {
     }
 }
 
-fn kill(status: &mut pb::MetadataStatusResponse, nodes: &[u64]) {
+fn mark_dead(status: &mut pb::MetadataStatusResponse, nodes: &[u64]) {
     let known = status.map.as_mut().unwrap().nodes.iter_mut();
     known.filter(|node| nodes.contains(&node.node)).for_each(|node| node.alive = false);
 }
@@ -71,76 +71,83 @@ fn shard(status: &mut pb::MetadataStatusResponse, shard: usize) -> &mut pb::Shar
 }
 
 #[test]
-fn a_healthy_cluster_is_said_to_be_so() {
-    let view = ClusterView::new(&healthy(8));
-    assert_eq!((view.level, view.notes.len()), (Level::Ok, 0));
-    assert_eq!(view.headline, "everything is in sync: 8 shards with 3 copies each");
+fn reports_healthy_cluster() {
+    let view = ClusterView::new(&healthy_status(8));
+    assert_eq!((view.level, view.notes.len()), (HealthLevel::Ok, 0));
+    assert_eq!(view.headline, "everything is in sync: 8 shards with 3 replicas each");
     assert_eq!(view.shard_states, BTreeMap::from([(ShardState::Ok, 8)]));
     let node = &view.nodes[0];
     assert_eq!((node.primaries, node.copies, node.joining, node.leaving), (8, 8, 0, 0));
     assert_eq!((node.series, node.disk_used_bytes), (Some(40), Some(1 << 20)));
     let empty = &view.nodes[3];
     assert_eq!((empty.copies, empty.series, empty.heartbeat_age_ms), (0, None, None));
-    assert!(view.shards.iter().all(|shard| shard.todo.is_empty() && shard.worst_lag() == Some(0)));
+    assert!(view.shards.iter().all(|shard| shard.todo.is_empty() && shard.max_lag() == Some(0)));
     assert!(view.members.iter().all(|member| member.answers == Some(true)));
 }
 
 #[test]
-fn states_go_by_live_copies_in_sync() {
+fn shard_state_depends_on_live_in_sync_replicas() {
     let states = |nodes: &[u64]| {
-        let mut status = healthy(2);
+        let mut status = healthy_status(2);
         shard(&mut status, 1).primary = 2;
-        kill(&mut status, nodes);
+        mark_dead(&mut status, nodes);
         let view = ClusterView::new(&status);
         (view.shards[0].state, view.shards[1].state, view.level, view.headline)
     };
     let (first, second, level, headline) = states(&[3]);
-    assert_eq!((first, second, level), (ShardState::Degraded, ShardState::Degraded, Level::Degraded));
-    assert_eq!(headline, "2 shards lack copies: fewer than 3 are alive and in sync");
+    assert_eq!((first, second, level), (ShardState::Degraded, ShardState::Degraded, HealthLevel::Degraded));
+    assert_eq!(headline, "2 shards are under-replicated: fewer than 3 replicas are alive and in sync");
     let (first, second, level, headline) = states(&[1, 3]);
-    assert_eq!((first, second, level), (ShardState::NoPrimary, ShardState::ReadOnly, Level::Trouble));
-    assert_eq!(headline, "writes have stopped on 1 shard: each needs 2 copies alive and in sync");
+    assert_eq!((first, second, level), (ShardState::NoPrimary, ShardState::ReadOnly, HealthLevel::Trouble));
+    assert_eq!(headline, "writes have stopped on 1 shard: a write needs 2 replicas alive and in sync");
     let (first, _, level, headline) = states(&[1, 2, 3]);
-    assert_eq!((first, level), (ShardState::Down, Level::Trouble));
-    assert_eq!(headline, "2 shards are down: no copy in sync is alive");
-    let mut status = healthy(1);
-    kill(&mut status, &[2]);
+    assert_eq!((first, level), (ShardState::Down, HealthLevel::Trouble));
+    assert_eq!(headline, "2 shards are down: no in-sync replica is alive");
+    let mut status = healthy_status(1);
+    mark_dead(&mut status, &[2]);
     let view = ClusterView::new(&status);
-    assert_eq!(view.notes, ["data node 2 does not answer"]);
-    assert_eq!(view.shards[0].todo, ["node 2 does not answer"]);
+    assert_eq!(view.notes, ["data node 2 is unreachable"]);
+    assert_eq!(view.shards[0].todo, ["node 2 is unreachable"]);
 }
 
 #[test]
-fn a_drain_shows_what_is_left_and_how_far_the_new_copies_are() {
-    let mut status = healthy(4);
+fn reports_drain_and_catch_up_progress() {
+    let mut status = healthy_status(4);
     let map = status.map.as_mut().unwrap();
     map.nodes[2].draining = true;
     // Shard 0 is being copied, shards 1 and 2 are queued, and shard 3 has moved.
     map.shards[0].joining = vec![4];
     map.shards[3].in_sync = vec![1, 2, 4];
     status.homes.iter_mut().for_each(|homes| homes.nodes = vec![1, 2, 4]);
-    let behind = pb::ReplicaReport { shard: 0, durable_seq: 4, ..Default::default() };
-    status.reports.push(pb::NodeReport { node: 4, replicas: vec![behind], ..Default::default() });
+    let lagging = pb::ReplicaReport { shard: 0, durable_seq: 4, ..Default::default() };
+    status.reports.push(pb::NodeReport { node: 4, replicas: vec![lagging], ..Default::default() });
     let waits_for = "3 shards are being copied to other nodes".to_owned();
     status.drains.push(pb::DrainStatus { node: 3, remaining: 3, began_with: 4, waits_for });
     let view = ClusterView::new(&status);
-    assert_eq!(view.level, Level::Working);
+    assert_eq!(view.level, HealthLevel::Working);
     assert_eq!(
         view.headline,
-        "node 3 is draining: 3 of 4 copies left; 3 shards are being copied to other nodes"
+        "node 3 is draining: 3 of 4 replicas left; 3 shards are being copied to other nodes"
     );
-    assert_eq!(view.notes, ["1 copy is being made, 2 more to come"]);
+    assert_eq!(view.notes, ["1 replica is catching up, 2 more queued"]);
     let (from, to) = (&view.nodes[2], &view.nodes[3]);
     assert_eq!((from.copies, from.leaving, from.drain.as_ref().unwrap().left), (3, 3, 3));
     assert_eq!((to.copies, to.joining, to.waiting), (1, 1, 2));
-    assert_eq!(from.series, Some(15), "what has left it is not counted, though it still reports it");
+    assert_eq!(
+        from.series,
+        Some(15),
+        "a replica that has moved is not counted, even if the node still reports it"
+    );
     assert_eq!(view.shards[0].lag[&4], Some(6));
-    assert_eq!(view.shards[0].todo, ["node 4 catches up: 6 entries behind", "then node 3 gives its copy up"]);
+    assert_eq!(
+        view.shards[0].todo,
+        ["node 4 is catching up: 6 entries behind", "then the replica on node 3 is removed"]
+    );
     status.reports[3].replicas[0].arrived_bytes = 3 << 19;
     let copied = &ClusterView::new(&status).shards[0];
     assert_eq!((copied.arrived_bytes[&4], copied.todo.len()), (3 << 19, 2));
-    assert_eq!(copied.todo[0], "node 4 is sent a copy: 1.5 MiB have arrived");
-    assert_eq!(view.shards[1].todo[0], "node 4 gets a copy when its turn comes");
+    assert_eq!(copied.todo[0], "node 4 is receiving a snapshot: 1.5 MiB so far");
+    assert_eq!(view.shards[1].todo[0], "node 4 is queued to receive a replica");
     assert!(view.shards[3].todo.is_empty());
 
     status.drains[0].remaining = 0;
@@ -149,30 +156,33 @@ fn a_drain_shows_what_is_left_and_how_far_the_new_copies_are() {
         (config.in_sync, config.joining) = (vec![1, 2, 4], vec![]);
     }
     let view = ClusterView::new(&status);
-    assert_eq!(view.headline, "everything is in sync: 4 shards with 3 copies each");
-    assert_eq!(view.notes, ["node 3 is drained and can be switched off"]);
-    kill(&mut status, &[3]);
+    assert_eq!(view.headline, "everything is in sync: 4 shards with 3 replicas each");
+    assert_eq!(view.notes, ["node 3 is drained and can be shut down"]);
+    mark_dead(&mut status, &[3]);
     let view = ClusterView::new(&status);
-    assert_eq!((view.level, view.notes), (Level::Ok, vec!["node 3 is drained and off".to_owned()]));
-}
-
-#[test]
-fn silent_members_are_counted_where_the_leader_tells() {
-    let mut status = healthy(1);
-    status.members[1].heard_age_ms = Some(9_000);
-    status.members[2].heard_age_ms = None;
-    let view = ClusterView::new(&status);
-    let answers: Vec<_> = view.members.iter().map(|member| member.answers).collect();
-    assert_eq!(answers, [Some(true), Some(false), Some(false)]);
     assert_eq!(
-        (view.level, view.headline.as_str()),
-        (Level::Degraded, "2 of 3 metadata members do not answer")
+        (view.level, view.notes),
+        (HealthLevel::Ok, vec!["node 3 is drained and shut down".to_owned()])
     );
 }
 
 #[test]
-fn an_older_leader_tells_less() {
-    let mut status = healthy(1);
+fn reports_unreachable_metadata_members() {
+    let mut status = healthy_status(1);
+    status.members[1].heard_age_ms = Some(9_000);
+    status.members[2].heard_age_ms = None;
+    let view = ClusterView::new(&status);
+    let reachable: Vec<_> = view.members.iter().map(|member| member.answers).collect();
+    assert_eq!(reachable, [Some(true), Some(false), Some(false)]);
+    assert_eq!(
+        (view.level, view.headline.as_str()),
+        (HealthLevel::Degraded, "2 of 3 metadata members are unreachable")
+    );
+}
+
+#[test]
+fn tolerates_fields_missing_from_older_leader() {
+    let mut status = healthy_status(1);
     status.homes.clear();
     status.members.iter_mut().for_each(|member| member.heard_age_ms = None);
     shard(&mut status, 0).joining = vec![4];
@@ -180,12 +190,12 @@ fn an_older_leader_tells_less() {
     assert!(view.members.iter().all(|member| member.answers.is_none()));
     let shard = &view.shards[0];
     assert_eq!((shard.waiting.len(), shard.leaving.len(), shard.lag[&4]), (0, 0, None));
-    assert_eq!(shard.todo, ["node 4 catches up"]);
+    assert_eq!(shard.todo, ["node 4 is catching up"]);
 }
 
 #[test]
-fn a_cluster_without_data_nodes_says_what_it_waits_for() {
-    let mut status = healthy(2);
+fn reports_too_few_data_nodes_for_placement() {
+    let mut status = healthy_status(2);
     let map = status.map.as_mut().unwrap();
     map.nodes.truncate(1);
     for config in &mut map.shards {
@@ -193,13 +203,13 @@ fn a_cluster_without_data_nodes_says_what_it_waits_for() {
     }
     status.homes.iter_mut().for_each(|homes| homes.nodes.clear());
     let view = ClusterView::new(&status);
-    assert_eq!(view.headline, "no shard is placed yet: 1 data node is alive, and a write needs 2 copies");
+    assert_eq!(view.headline, "no shards are placed yet: 1 data node is alive, and a write needs 2 replicas");
     assert_eq!(view.shards[0].state, ShardState::Down);
 }
 
 #[test]
-fn the_json_form_keeps_the_names_that_scripts_know() {
-    let json = serde_json::to_value(ClusterView::new(&healthy(1))).unwrap();
+fn json_field_names_are_stable() {
+    let json = serde_json::to_value(ClusterView::new(&healthy_status(1))).unwrap();
     assert_eq!((&json["level"], &json["shard_states"]["ok"]), (&"ok".into(), &1.into()));
     assert_eq!(json["shards"][0]["state"], "ok");
     assert_eq!(json["shards"][0]["lag"]["2"], 0);
@@ -209,24 +219,24 @@ fn the_json_form_keeps_the_names_that_scripts_know() {
 }
 
 #[test]
-fn a_disk_that_fills_up_is_said_early_and_a_full_one_first() {
-    let mut status = healthy(2);
-    let mut fill = |node: usize, free: u64| {
+fn warns_of_nearly_full_disk_and_ranks_full_disk_first() {
+    let mut status = healthy_status(2);
+    let mut view_with_free_space = |node: usize, free: u64| {
         let report = &mut status.reports[node];
         (report.disk_total_bytes, report.disk_free_bytes) = (1 << 40, free);
         report.disk_used_bytes = (1 << 40) - free;
         ClusterView::new(&status)
     };
-    let view = fill(1, 500 << 30);
-    assert_eq!((view.level, view.nodes[1].disk_total_bytes), (Level::Ok, Some(1 << 40)));
+    let view = view_with_free_space(1, 500 << 30);
+    assert_eq!((view.level, view.nodes[1].disk_total_bytes), (HealthLevel::Ok, Some(1 << 40)));
     assert!(view.nodes[1].disk_room_bytes.unwrap() > 300 << 30);
-    let view = fill(1, 120 << 30);
-    assert_eq!(view.level, Level::Degraded);
-    let text = "the disk of a data node is nearly full: node 2 has 120.0 GiB of 1.0 TiB left; make room there, or add a \
-                data node";
+    let view = view_with_free_space(1, 120 << 30);
+    assert_eq!(view.level, HealthLevel::Degraded);
+    let text = "the disk of a data node is nearly full: node 2 has 120.0 GiB of 1.0 TiB left; free up space or \
+         add a data node";
     assert_eq!(view.headline, text);
-    let view = fill(2, 1 << 20);
-    assert_eq!(view.level, Level::Trouble);
+    let view = view_with_free_space(2, 1 << 20);
+    assert_eq!(view.level, HealthLevel::Trouble);
     assert!(
         view.headline.starts_with("the disk of a data node is full: node 3 has 1.0 MiB"),
         "{}",
@@ -236,24 +246,24 @@ fn a_disk_that_fills_up_is_said_early_and_a_full_one_first() {
 }
 
 #[test]
-fn who_does_not_answer_is_waited_for_and_it_is_said_how_long() {
-    let mut status = healthy(2);
-    kill(&mut status, &[3]);
+fn reports_countdown_until_replicas_are_rebuilt() {
+    let mut status = healthy_status(2);
+    mark_dead(&mut status, &[3]);
     status.absent.push(pb::AbsentNode { node: 3, gone_in_ms: 14 * 60_000 });
     let view = ClusterView::new(&status);
     assert_eq!(view.nodes[2].gone_in_ms, Some(14 * 60_000));
-    let text = "the copies of node 3 are made on other data nodes in 14 min; where it is lost for good, `tricord cluster \
-                gone 3` does that at once";
+    let text = "the replicas of node 3 will be rebuilt on other data nodes in 14 min; if a node is permanently \
+         lost, run `tricord cluster gone 3` to start now";
     assert!(view.notes.contains(&text.to_owned()), "{:?}", view.notes);
-    kill(&mut status, &[4]);
+    mark_dead(&mut status, &[4]);
     let notes = ClusterView::new(&status).notes;
-    assert!(notes.iter().any(|note| note.contains("no other data node to go to")), "{notes:?}");
+    assert!(notes.iter().any(|note| note.contains("no other data node can take")), "{notes:?}");
     // Two of the three replica nodes are lost, and node 4 is available.
-    let mut two = healthy(2);
-    kill(&mut two, &[2, 3]);
-    two.absent = [2, 3].map(|node| pb::AbsentNode { node, gone_in_ms: 60_000 }).to_vec();
-    let notes = ClusterView::new(&two).notes;
-    assert!(notes.iter().any(|note| note.contains("made on other data nodes in 60 s")), "{notes:?}");
+    let mut two_lost = healthy_status(2);
+    mark_dead(&mut two_lost, &[2, 3]);
+    two_lost.absent = [2, 3].map(|node| pb::AbsentNode { node, gone_in_ms: 60_000 }).to_vec();
+    let notes = ClusterView::new(&two_lost).notes;
+    assert!(notes.iter().any(|note| note.contains("rebuilt on other data nodes in 60 s")), "{notes:?}");
     status.absent[0].gone_in_ms = 0;
     let notes = ClusterView::new(&status).notes;
     assert!(notes.iter().all(|note| !note.contains("cluster gone")), "{notes:?}");

@@ -28,7 +28,7 @@ pub trait DataNode: Send + Sync + 'static {
     async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, Error>;
     /// Takes tokens from a tenant's cluster-wide rate limiter.
     async fn take_rate(&self, _request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
-        Err(Error::new(ErrorKind::Invalid, "this node does not count rates"))
+        Err(Error::new(ErrorKind::Invalid, "this node does not support rate limiting"))
     }
     /// Appends WAL entries from a primary. Returns when they are durable on this node.
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error>;
@@ -71,9 +71,9 @@ impl RemoteDataNode {
 
 /// Ends a snapshot stream at the first error. The receiver then rejects the snapshot, because its last chunk
 /// is missing.
-struct UntilError(ResponseStream<pb::SnapshotChunk>);
+struct TakeUntilError(ResponseStream<pb::SnapshotChunk>);
 
-impl Stream for UntilError {
+impl Stream for TakeUntilError {
     type Item = pb::SnapshotChunk;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -118,7 +118,7 @@ impl DataNode for RemoteDataNode {
         &self,
         chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
-        Ok(self.client.clone().install_snapshot(UntilError(chunks)).await?.into_inner())
+        Ok(self.client.clone().install_snapshot(TakeUntilError(chunks)).await?.into_inner())
     }
 
     async fn backup(&self, request: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
@@ -130,7 +130,7 @@ impl DataNode for RemoteDataNode {
         &self,
         chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error> {
-        Ok(self.client.clone().restore(UntilError(chunks)).await?.into_inner())
+        Ok(self.client.clone().restore(TakeUntilError(chunks)).await?.into_inner())
     }
 
     async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {

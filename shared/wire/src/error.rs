@@ -163,52 +163,53 @@ impl From<Error> for Status {
 
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        let text = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
-        let named = text(KIND_KEY).and_then(|name| name.parse().ok());
+        let header = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
+        let explicit_kind = header(KIND_KEY).and_then(|name| name.parse().ok());
         // A status without the kind key comes from the transport. A failed or broken connection is reported
         // as `Unavailable` or `Unknown`, and both can be retried on another node.
-        let transport = match status.code() {
+        let transport_kind = match status.code() {
             Code::Unknown => ErrorKind::Unavailable,
             Code::ResourceExhausted | Code::OutOfRange => ErrorKind::Limit,
             // The transport reports an expired deadline as `Cancelled`. A caller that really cancels a call
             // never sees its status.
             Code::Cancelled => ErrorKind::Timeout,
             // The peer is a different service or an older release, so another address may work.
-            _ if named.is_none() && is_strange(&status) => ErrorKind::Unavailable,
+            _ if explicit_kind.is_none() && is_foreign_service(&status) => ErrorKind::Unavailable,
             code => ErrorKind::from_code(code),
         };
-        let retry_after = text(RETRY_KEY).and_then(|wait| wait.parse().ok()).map(Duration::from_millis);
-        let message = match named {
+        let retry_after = header(RETRY_KEY).and_then(|wait| wait.parse().ok()).map(Duration::from_millis);
+        let message = match explicit_kind {
             Some(_) => status.message().to_owned(),
-            None if is_strange(&status) => {
-                "what listens there does not offer this call: it is another kind of port, or an older build"
+            None if is_foreign_service(&status) => {
+                "the server does not implement this RPC: the address is another kind of port or runs an \
+                 older version"
                     .to_owned()
             }
-            None => with_causes(&status),
+            None => message_with_causes(&status),
         };
-        Self { kind: named.unwrap_or(transport), message, retry_after }
+        Self { kind: explicit_kind.unwrap_or(transport_kind), message, retry_after }
     }
 }
 
 /// Returns whether the status comes from a server that does not implement the called service.
-fn is_strange(status: &Status) -> bool {
-    let http = ["grpc-status header missing", "while receiving response with status"];
-    status.code() == Code::Unimplemented || http.iter().any(|part| status.message().contains(part))
+fn is_foreign_service(status: &Status) -> bool {
+    let http_errors = ["grpc-status header missing", "while receiving response with status"];
+    status.code() == Code::Unimplemented || http_errors.iter().any(|part| status.message().contains(part))
 }
 
 /// Returns the status message followed by its chain of causes, because "tcp connect error" is not actionable
 /// without them.
-fn with_causes(status: &Status) -> String {
-    let mut text = status.message().to_owned();
+fn message_with_causes(status: &Status) -> String {
+    let mut message = status.message().to_owned();
     let mut cause = std::error::Error::source(status);
     while let Some(inner) = cause {
-        let said = inner.to_string();
-        if !text.contains(&said) {
-            text = if text.is_empty() { said } else { format!("{text}: {said}") };
+        let cause_message = inner.to_string();
+        if !message.contains(&cause_message) {
+            message = if message.is_empty() { cause_message } else { format!("{message}: {cause_message}") };
         }
         cause = inner.source();
     }
-    text
+    message
 }
 
 #[cfg(test)]
@@ -216,14 +217,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_that_the_transport_ends_has_run_out_of_time() {
+    fn transport_cancellation_is_a_timeout() {
         assert_eq!(Error::from(Status::cancelled("Timeout expired")).kind, ErrorKind::Timeout);
-        let cancelled = Error::new(ErrorKind::Cancelled, "by whoever asked");
+        let cancelled = Error::new(ErrorKind::Cancelled, "canceled by the caller");
         assert_eq!(Error::from(Status::from(cancelled)).kind, ErrorKind::Cancelled);
     }
 
     #[test]
-    fn another_kind_of_port_is_told() {
+    fn reports_foreign_service() {
         for status in [
             Status::unimplemented(""),
             Status::internal(
@@ -233,15 +234,15 @@ mod tests {
             let error = Error::from(status);
             assert!(error.kind == ErrorKind::Unavailable && error.message.contains("another kind of port"));
         }
-        let ours = Error::from(Status::from(Error::new(
+        let internal = Error::from(Status::from(Error::new(
             ErrorKind::Internal,
             "while receiving response with status",
         )));
-        assert_eq!(ours.kind, ErrorKind::Internal);
+        assert_eq!(internal.kind, ErrorKind::Internal);
     }
 
     #[test]
-    fn every_kind_survives_both_faces() {
+    fn every_kind_round_trips_through_status_and_failure() {
         for (kind, ..) in ErrorKind::ALL {
             let error = Error { kind, message: "why".into(), retry_after: Some(Duration::from_millis(250)) };
             let through_status = Error::from(Status::from(error.clone()));

@@ -7,26 +7,28 @@ use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Unexpected, Visitor};
 use serde_yaml_ng::Value;
 
-use crate::fields::Entry;
+use crate::fields::MapEntry;
 use crate::tree::{has_syntax_error, strip_byte_order_marks};
-use crate::{Error, Kind, Node, Reader};
+use crate::{Error, FieldReader, NodeKind, YamlNode};
 
 /// Deserializes a file with one document. A file without a document is null, an empty map or an empty list.
 ///
 /// # Errors
 /// [`Error`] for invalid syntax, a duplicate key, a second document, or a value that does not fit `T`.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
-    let roots = match crate::read_all(text) {
+    let roots = match crate::parse_documents(text) {
         Ok(roots) => roots,
         Err(error) => return from_lenient_syntax(text).ok_or_else(|| error.into()),
     };
-    let empty = Node::empty();
+    let empty = YamlNode::empty();
     let root = match roots.as_slice() {
         [] => &empty,
         [root] => root,
-        [_, second, ..] => return Err(Error::new("unexpected second YAML document").at(second.place)),
+        [_, second, ..] => {
+            return Err(Error::new("unexpected second YAML document").with_position(second.position));
+        }
     };
-    T::deserialize(NodeDeserializer(root)).map_err(|error| error.at(root.place))
+    T::deserialize(NodeDeserializer(root)).map_err(|error| error.with_position(root.position))
 }
 
 /// Deserializes a file that libyaml accepts and `saphyr_parser` does not, such as one with an unindented
@@ -41,27 +43,27 @@ fn from_lenient_syntax<T: DeserializeOwned>(text: &str) -> Option<T> {
     serde_yaml_ng::from_str(&text).ok()
 }
 
-struct NodeDeserializer<'de>(&'de Node);
+struct NodeDeserializer<'de>(&'de YamlNode);
 
 impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match &self.0.kind {
-            Kind::Null(_) => visitor.visit_unit(),
-            Kind::Scalar { has_custom_tag: true, .. } => Err(Error::new("unsupported YAML tag")),
-            Kind::Scalar { text, plain: true, .. } => visit_plain_scalar(text, visitor),
-            Kind::Scalar { text, .. } => visitor.visit_str(text),
-            Kind::List(items) => visitor.visit_seq(ListAccess { items, next: 0 }),
-            Kind::Map(_) => visitor.visit_map(EntryAccess::new(self.0)?),
+            NodeKind::Null(_) => visitor.visit_unit(),
+            NodeKind::Scalar { has_custom_tag: true, .. } => Err(Error::new("unsupported YAML tag")),
+            NodeKind::Scalar { text, plain: true, .. } => visit_plain_scalar(text, visitor),
+            NodeKind::Scalar { text, .. } => visitor.visit_str(text),
+            NodeKind::List(items) => visitor.visit_seq(ListAccess { items, next: 0 }),
+            NodeKind::Map(_) => visitor.visit_map(EntryAccess::new(self.0)?),
         }
     }
 
     /// Any scalar is a string as written, so `password: 0x10` keeps its spelling.
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match &self.0.kind {
-            Kind::Null(text) => visitor.visit_str(text),
-            Kind::Scalar { text, .. } => visitor.visit_str(text),
+            NodeKind::Null(text) => visitor.visit_str(text),
+            NodeKind::Scalar { text, .. } => visitor.visit_str(text),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -83,9 +85,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match &self.0.kind {
-            Kind::Null(_) => visitor.visit_map(EntryAccess::new(self.0)?),
+            NodeKind::Null(_) => visitor.visit_map(EntryAccess::new(self.0)?),
             // A derived struct would accept a list and fill its fields by position.
-            Kind::List(_) => Err(de::Error::invalid_type(Unexpected::Seq, &visitor)),
+            NodeKind::List(_) => Err(de::Error::invalid_type(Unexpected::Seq, &visitor)),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -115,7 +117,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match &self.0.kind {
-            Kind::Scalar { text, .. } => visitor.visit_enum(StrDeserializer::<Error>::new(text)),
+            NodeKind::Scalar { text, .. } => visitor.visit_enum(StrDeserializer::<Error>::new(text)),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -145,7 +147,7 @@ fn visit_plain_scalar<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V:
 }
 
 struct ListAccess<'de> {
-    items: &'de [Node],
+    items: &'de [YamlNode],
     next: usize,
 }
 
@@ -157,19 +159,19 @@ impl<'de> de::SeqAccess<'de> for ListAccess<'de> {
         let Some(item) = self.items.get(index) else { return Ok(None) };
         self.next += 1;
         let value = seed.deserialize(NodeDeserializer(item));
-        value.map(Some).map_err(|error| error.at(item.place).within(&format!("[{index}]")))
+        value.map(Some).map_err(|error| error.with_position(item.position).with_parent(&format!("[{index}]")))
     }
 }
 
 /// The entries of a map, with merge keys applied.
 struct EntryAccess<'de> {
-    entries: std::vec::IntoIter<Entry<'de>>,
-    current: Option<Entry<'de>>,
+    entries: std::vec::IntoIter<MapEntry<'de>>,
+    current: Option<MapEntry<'de>>,
 }
 
 impl<'de> EntryAccess<'de> {
-    fn new(node: &'de Node) -> Result<Self, Error> {
-        let mut reader = Reader::default();
+    fn new(node: &'de YamlNode) -> Result<Self, Error> {
+        let mut reader = FieldReader::default();
         let entries = reader.entries(node, "the map").into_iter();
         match reader.errors.into_iter().next() {
             Some(error) => Err(error.into()),
@@ -183,14 +185,17 @@ impl<'de> de::MapAccess<'de> for EntryAccess<'de> {
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         self.current = self.entries.next();
-        let Some(Entry { name, place, .. }) = self.current else { return Ok(None) };
-        seed.deserialize(StrDeserializer::<Error>::new(name)).map(Some).map_err(|error| error.at(place))
+        let Some(MapEntry { name, position, .. }) = self.current else { return Ok(None) };
+        seed.deserialize(StrDeserializer::<Error>::new(name))
+            .map(Some)
+            .map_err(|error| error.with_position(position))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        let Some(Entry { name, place, value }) = self.current.take() else {
+        let Some(MapEntry { name, position, value }) = self.current.take() else {
             return Err(Error::new("map value without a key"));
         };
-        seed.deserialize(NodeDeserializer(value)).map_err(|error| error.at(place).within(name))
+        seed.deserialize(NodeDeserializer(value))
+            .map_err(|error| error.with_position(position).with_parent(name))
     }
 }

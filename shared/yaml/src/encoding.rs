@@ -1,6 +1,6 @@
 //! Character encodings of YAML files: UTF-8 and UTF-16, with or without a byte order mark.
 
-use crate::{Error, Place};
+use crate::{Error, SourcePosition};
 
 /// Decodes the contents of a file and removes a leading byte order mark.
 ///
@@ -36,5 +36,5 @@ fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, E
 }
 
 fn invalid_encoding(encoding: &str, valid_prefix: &str) -> Error {
-    Error::new(format!("invalid {encoding}")).at(Place::after(valid_prefix))
+    Error::new(format!("invalid {encoding}")).with_position(SourcePosition::after(valid_prefix))
 }

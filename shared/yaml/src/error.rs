@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Kind, Node, Place, Reader, YamlError};
+use crate::{FieldReader, NodeKind, SourcePosition, YamlError, YamlNode};
 
 /// An error in a YAML file, displayed as `path.to[0].field: message at line 3 column 5`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,12 +10,12 @@ pub struct Error {
     message: String,
     /// Keys and indexes from the root to the invalid value.
     path: String,
-    place: Option<Place>,
+    position: Option<SourcePosition>,
 }
 
 impl Error {
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), path: String::new(), place: None }
+        Self { message: message.into(), path: String::new(), position: None }
     }
 
     /// Creates an error for a value that failed validation after it was deserialized from `text`.
@@ -27,36 +27,38 @@ impl Error {
         path: impl IntoIterator<Item = &'a str>,
         message: impl Into<String>,
     ) -> Self {
-        let root = crate::read(text).ok().and_then(|document| document.root);
-        Self { place: root.and_then(|root| locate(&root, path)), ..Self::new(message) }
+        let root = crate::parse_first_document(text).ok().and_then(|document| document.root);
+        Self { position: root.and_then(|root| locate(&root, path)), ..Self::new(message) }
     }
 
     /// Sets the position, unless an inner value has set it.
-    pub(crate) fn at(self, place: Place) -> Self {
-        Self { place: self.place.or(Some(place)), ..self }
+    pub(crate) fn with_position(self, position: SourcePosition) -> Self {
+        Self { position: self.position.or(Some(position)), ..self }
     }
 
     /// Prepends a key or an index in brackets to the path.
-    pub(crate) fn within(self, segment: &str) -> Self {
+    pub(crate) fn with_parent(self, segment: &str) -> Self {
         let separator = if self.path.is_empty() || self.path.starts_with('[') { "" } else { "." };
         Self { path: format!("{segment}{separator}{}", self.path), ..self }
     }
 }
 
 /// Returns the position of the last key or list item of `path`.
-fn locate<'a>(root: &Node, path: impl IntoIterator<Item = &'a str>) -> Option<Place> {
-    let (mut node, mut place) = (root, root.place);
+fn locate<'a>(root: &YamlNode, path: impl IntoIterator<Item = &'a str>) -> Option<SourcePosition> {
+    let (mut node, mut position) = (root, root.position);
     for segment in path {
-        (node, place) = match &node.kind {
-            Kind::List(items) => items.get(segment.parse::<usize>().ok()?).map(|item| (item, item.place))?,
+        (node, position) = match &node.kind {
+            NodeKind::List(items) => {
+                items.get(segment.parse::<usize>().ok()?).map(|item| (item, item.position))?
+            }
             _ => {
-                let entries = Reader::default().entries(node, "the map");
+                let entries = FieldReader::default().entries(node, "the map");
                 let entry = entries.into_iter().find(|entry| entry.name == segment)?;
-                (entry.value, entry.place)
+                (entry.value, entry.position)
             }
         };
     }
-    Some(place)
+    Some(position)
 }
 
 impl fmt::Display for Error {
@@ -65,8 +67,8 @@ impl fmt::Display for Error {
             write!(out, "{}: ", self.path)?;
         }
         out.write_str(&self.message)?;
-        match self.place {
-            Some(Place { line, column }) => write!(out, " at line {line} column {column}"),
+        match self.position {
+            Some(SourcePosition { line, column }) => write!(out, " at line {line} column {column}"),
             None => Ok(()),
         }
     }
@@ -82,6 +84,6 @@ impl serde::de::Error for Error {
 
 impl From<YamlError> for Error {
     fn from(error: YamlError) -> Self {
-        Self::new(error.message).at(error.place)
+        Self::new(error.message).with_position(error.position)
     }
 }

@@ -19,21 +19,21 @@ mod tree;
 pub use deserializer::from_str;
 pub use encoding::decode;
 pub use error::Error;
-pub use fields::{Fields, Reader};
-pub use tree::{Document, Kind, Node, read, read_all};
+pub use fields::{FieldReader, MapFields};
+pub use tree::{NodeKind, YamlDocument, YamlNode, parse_documents, parse_first_document};
 
 use std::fmt;
 
 /// A position in a file. Lines and columns start at 1, and columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct SourcePosition {
     /// The line.
     pub line: u32,
     /// The column.
     pub column: u32,
 }
 
-impl Place {
+impl SourcePosition {
     /// The position of the first character.
     pub const START: Self = Self { line: 1, column: 1 };
 
@@ -46,7 +46,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourcePosition {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}", self.line, self.column)
     }
@@ -54,10 +54,10 @@ impl fmt::Display for Place {
 
 /// A syntax or validation error, displayed as `line:column: message`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {message}")]
+#[error("{position}: {message}")]
 pub struct YamlError {
     /// Position of the error.
-    pub place: Place,
+    pub position: SourcePosition,
     /// Description of the error.
     pub message: String,
 }

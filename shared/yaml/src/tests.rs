@@ -41,7 +41,7 @@ fn encodings_and_document_markers_do_not_change_the_value() {
 }
 
 #[test]
-fn a_file_without_a_document_is_empty() {
+fn file_without_document_is_empty() {
     for text in ["", "\u{feff}", "# port: 80\n", "---\n", "---\n# port: 80\n---\n"] {
         assert_eq!(from_str::<Endpoint>(text), Ok(Endpoint::default()), "{text:?}");
         assert_eq!(from_str::<Option<Endpoint>>(text), Ok(None), "{text:?}");
@@ -55,7 +55,7 @@ fn merge_keys_supply_defaults() {
 }
 
 #[test]
-fn values_match_those_of_libyaml() {
+fn values_match_libyaml() {
     for text in [
         "name: 0x10\nport: 0x10\nlabels: {a: 1.10, b: true, c: ~, d: null, 5: 007, null: x}\n",
         "name:\nport:\nlabels:\nbackups:\n",

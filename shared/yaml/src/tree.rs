@@ -6,29 +6,29 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
-use super::{Place, YamlError};
+use super::{SourcePosition, YamlError};
 
-const MAX_BYTES: usize = 16 << 20;
+const MAX_INPUT_BYTES: usize = 16 << 20;
 /// The maximum nesting depth of lists and maps.
 const MAX_DEPTH: usize = 64;
 /// The maximum number of nodes, including the copies that anchors and aliases create.
 const MAX_NODES: usize = 1 << 20;
 /// A scalar counts as one additional node toward [`MAX_NODES`] for each multiple of this length.
-const NODE_BYTES: usize = 32;
+const SCALAR_BYTES_PER_NODE: usize = 32;
 const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
 
 /// A node of the YAML tree, with its source position.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Node {
+pub struct YamlNode {
     /// The position of the start of the node.
-    pub place: Place,
+    pub position: SourcePosition,
     /// The type and content of the node.
-    pub kind: Kind,
+    pub kind: NodeKind,
 }
 
 /// The type and content of a node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
+pub enum NodeKind {
     /// A null value with its spelling: `~`, `null`, or the empty string.
     Null(&'static str),
     /// Any other scalar.
@@ -41,37 +41,37 @@ pub enum Kind {
         has_custom_tag: bool,
     },
     /// A list.
-    List(Vec<Node>),
+    List(Vec<YamlNode>),
     /// Key-value pairs in source order, which may include duplicate keys.
-    Map(Vec<(Node, Node)>),
+    Map(Vec<(YamlNode, YamlNode)>),
 }
 
-impl Node {
+impl YamlNode {
     /// Returns the root of a file that has no document.
     #[must_use]
     pub fn empty() -> Self {
-        Self { place: Place::START, kind: Kind::Null("") }
+        Self { position: SourcePosition::START, kind: NodeKind::Null("") }
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        matches!(self.kind, Kind::Null(_))
+        matches!(self.kind, NodeKind::Null(_))
     }
 
     /// Returns the number of nested lists and maps.
     fn depth(&self) -> usize {
         match &self.kind {
-            Kind::Null(_) | Kind::Scalar { .. } => 0,
-            Kind::List(items) => 1 + items.iter().map(Self::depth).max().unwrap_or(0),
-            Kind::Map(entries) => {
+            NodeKind::Null(_) | NodeKind::Scalar { .. } => 0,
+            NodeKind::List(items) => 1 + items.iter().map(Self::depth).max().unwrap_or(0),
+            NodeKind::Map(entries) => {
                 1 + entries.iter().map(|(key, value)| key.depth().max(value.depth())).max().unwrap_or(0)
             }
         }
     }
 
     /// Returns the size that counts toward [`MAX_NODES`], excluding children.
-    fn own_size(&self) -> usize {
+    fn shallow_size(&self) -> usize {
         match &self.kind {
-            Kind::Scalar { text, .. } => 1 + text.len() / NODE_BYTES,
+            NodeKind::Scalar { text, .. } => 1 + text.len() / SCALAR_BYTES_PER_NODE,
             _ => 1,
         }
     }
@@ -79,9 +79,9 @@ impl Node {
     /// Returns the size that counts toward [`MAX_NODES`], including children.
     fn size(&self) -> usize {
         match &self.kind {
-            Kind::Null(_) | Kind::Scalar { .. } => self.own_size(),
-            Kind::List(items) => 1 + items.iter().map(Self::size).sum::<usize>(),
-            Kind::Map(entries) => {
+            NodeKind::Null(_) | NodeKind::Scalar { .. } => self.shallow_size(),
+            NodeKind::List(items) => 1 + items.iter().map(Self::size).sum::<usize>(),
+            NodeKind::Map(entries) => {
                 1 + entries.iter().map(|(key, value)| key.size() + value.size()).sum::<usize>()
             }
         }
@@ -90,78 +90,81 @@ impl Node {
     /// Returns the node's type for error messages.
     pub(super) fn describe(&self) -> &'static str {
         match self.kind {
-            Kind::Null(_) => "nothing",
-            Kind::Scalar { .. } => "a single value",
-            Kind::List(_) => "a list",
-            Kind::Map(_) => "a map",
+            NodeKind::Null(_) => "null",
+            NodeKind::Scalar { .. } => "a single value",
+            NodeKind::List(_) => "a list",
+            NodeKind::Map(_) => "a map",
         }
     }
 }
 
 /// The first non-empty document of a file.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Document {
+pub struct YamlDocument {
     /// The root node, or `None` if the file has no non-empty document.
-    pub root: Option<Node>,
+    pub root: Option<YamlNode>,
     /// Whether another document follows. Its content is ignored.
-    pub more: bool,
+    pub has_more_documents: bool,
 }
 
 /// Parses the first non-empty document. Errors in later documents are ignored.
 ///
 /// # Errors
 /// [`YamlError`] if the syntax is invalid or a size limit is exceeded.
-pub fn read(text: &str) -> Result<Document, YamlError> {
+pub fn parse_first_document(text: &str) -> Result<YamlDocument, YamlError> {
     let mut roots = Vec::new();
-    let more = match parse(text, &mut roots) {
+    let has_more_documents = match parse_into(text, &mut roots) {
         Ok(()) => roots.len() > 1,
         Err(error) if roots.is_empty() => return Err(error),
         Err(_) => true,
     };
-    Ok(Document { root: roots.into_iter().next(), more })
+    Ok(YamlDocument { root: roots.into_iter().next(), has_more_documents })
 }
 
 /// Parses all non-empty documents.
 ///
 /// # Errors
 /// [`YamlError`] if the syntax is invalid or a size limit is exceeded.
-pub fn read_all(text: &str) -> Result<Vec<Node>, YamlError> {
+pub fn parse_documents(text: &str) -> Result<Vec<YamlNode>, YamlError> {
     let mut roots = Vec::new();
-    parse(text, &mut roots)?;
+    parse_into(text, &mut roots)?;
     Ok(roots)
 }
 
 /// Appends the root of each non-empty document to `roots`, up to the first error.
-fn parse(text: &str, roots: &mut Vec<Node>) -> Result<(), YamlError> {
-    if text.len() > MAX_BYTES {
-        let message = format!("the text has {} bytes, at most {MAX_BYTES} are read: split it", text.len());
-        return Err(YamlError { place: Place::START, message });
+fn parse_into(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
+    if text.len() > MAX_INPUT_BYTES {
+        let message = format!(
+            "file has {} bytes, which exceeds the limit of {MAX_INPUT_BYTES}; split the file",
+            text.len()
+        );
+        return Err(YamlError { position: SourcePosition::START, message });
     }
     let text = strip_byte_order_marks(text);
     // YAML allows a tab between a colon and a plain value, but the parser does not. Positions stay the same.
     if text.contains(":\t") && has_syntax_error(&text) {
-        return parse(&text.replace(":\t", ": "), roots);
+        return parse_into(&text.replace(":\t", ": "), roots);
     }
     // The parser would treat NUL as the end of the file and silently drop the rest.
-    if let Some((before, _)) = text.split_once('\0') {
+    if let Some((preceding, _)) = text.split_once('\0') {
         return Err(YamlError {
-            place: Place::after(before),
+            position: SourcePosition::after(preceding),
             message: "unexpected NUL character".to_owned(),
         });
     }
     let lines: Vec<&str> = text.lines().collect();
-    let mut tree = Tree::default();
+    let mut builder = TreeBuilder::default();
     for event in Parser::new_from_str(&text) {
         let (event, span) = event.map_err(|error| scan_error(&error))?;
         if event == Event::DocumentEnd {
-            roots.extend(tree.root.take().filter(|root| !root.is_null()));
+            roots.extend(builder.root.take().filter(|root| !root.is_null()));
             continue;
         }
-        let mut place = place(span);
+        let mut position = start_position(span);
         if let Event::Scalar(_, ScalarStyle::Literal | ScalarStyle::Folded, ..) = event {
-            place = sign_of_block(&lines, place);
+            position = block_indicator_position(&lines, position);
         }
-        tree.take(event, place)?;
+        builder.handle_event(event, position)?;
     }
     Ok(())
 }
@@ -177,147 +180,163 @@ pub(crate) fn strip_byte_order_marks(text: &str) -> String {
 }
 
 /// Classifies a scalar event.
-fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Kind {
+fn classify_scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> NodeKind {
     let is_typed = |tag: &Tag| {
         tag.is_yaml_core_schema() && matches!(tag.suffix.as_str(), "null" | "bool" | "int" | "float")
     };
     let plain = tag.map_or(style == ScalarStyle::Plain, is_typed);
     // The parser reports an omitted value as a borrowed `~`, and a written `~` as an owned string.
-    let written: &str = if matches!(text, Cow::Borrowed("~")) { "" } else { &text };
-    let null = NULL_SPELLINGS.into_iter().find(|null| plain && *null == written);
+    let spelling: &str = if matches!(text, Cow::Borrowed("~")) { "" } else { &text };
+    let null = NULL_SPELLINGS.into_iter().find(|null| plain && *null == spelling);
     match null {
-        Some(null) => Kind::Null(null),
+        Some(null) => NodeKind::Null(null),
         None => {
             let has_custom_tag = tag.is_some_and(|tag| !tag.is_yaml_core_schema());
-            Kind::Scalar { text: text.into_owned(), plain, has_custom_tag }
+            NodeKind::Scalar { text: text.into_owned(), plain, has_custom_tag }
         }
     }
 }
 
 /// Returns the position of the `|` or `>` indicator of the block scalar whose content starts at
 /// `content_start`. Other YAML parsers report the value at that position.
-fn sign_of_block(lines: &[&str], text: Place) -> Place {
-    let before = lines.iter().take(text.line.saturating_sub(1) as usize).enumerate();
-    let Some((line, header)) = before.rev().find(|(_, line)| !line.trim().is_empty()) else { return text };
-    let is_sign = |rest: &str| {
-        let behind = rest
+fn block_indicator_position(lines: &[&str], content_start: SourcePosition) -> SourcePosition {
+    let preceding = lines.iter().take(content_start.line.saturating_sub(1) as usize).enumerate();
+    let Some((line, header)) = preceding.rev().find(|(_, line)| !line.trim().is_empty()) else {
+        return content_start;
+    };
+    let is_indicator = |rest: &str| {
+        let after_indicator = rest
             .strip_prefix(['|', '>'])
             .map(|rest| rest.trim_start_matches(['+', '-', '1', '2', '3', '4', '5', '6', '7', '8', '9']));
-        behind.is_some_and(|rest| {
+        after_indicator.is_some_and(|rest| {
             rest.trim().is_empty() || rest.trim_start().starts_with('#') && rest.starts_with([' ', '\t'])
         })
     };
-    let column = header.char_indices().position(|(at, _)| is_sign(&header[at..]));
-    column.map_or(text, |column| Place { line: number(line + 1), column: number(column + 1) })
+    let column = header.char_indices().position(|(offset, _)| is_indicator(&header[offset..]));
+    column.map_or(content_start, |column| SourcePosition {
+        line: saturate_u32(line + 1),
+        column: saturate_u32(column + 1),
+    })
 }
 
 fn scan_error(error: &ScanError) -> YamlError {
     let mark = error.marker();
-    let place = Place { line: number(mark.line()), column: number(mark.col() + 1) };
-    YamlError { place, message: error.info().to_owned() }
+    let position = SourcePosition { line: saturate_u32(mark.line()), column: saturate_u32(mark.col() + 1) };
+    YamlError { position, message: error.info().to_owned() }
 }
 
-fn place(span: Span) -> Place {
-    Place { line: number(span.start.line()), column: number(span.start.col() + 1) }
+fn start_position(span: Span) -> SourcePosition {
+    SourcePosition { line: saturate_u32(span.start.line()), column: saturate_u32(span.start.col() + 1) }
 }
 
-fn number(value: usize) -> u32 {
+fn saturate_u32(value: usize) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 /// A list or map whose end event has not arrived yet.
-struct Open {
-    place: Place,
+struct OpenCollection {
+    position: SourcePosition,
     anchor: usize,
-    content: Content,
+    content: CollectionContent,
 }
 
-enum Content {
-    List(Vec<Node>),
+enum CollectionContent {
+    List(Vec<YamlNode>),
     /// The complete entries, and a key whose value has not been parsed yet.
-    Map(Vec<(Node, Node)>, Option<Node>),
+    Map(Vec<(YamlNode, YamlNode)>, Option<YamlNode>),
 }
 
 /// Builds a tree from parser events.
 #[derive(Default)]
-struct Tree {
-    root: Option<Node>,
-    open: Vec<Open>,
-    anchors: BTreeMap<usize, Node>,
-    nodes: usize,
+struct TreeBuilder {
+    root: Option<YamlNode>,
+    open: Vec<OpenCollection>,
+    anchors: BTreeMap<usize, YamlNode>,
+    node_count: usize,
 }
 
-impl Tree {
-    fn take(&mut self, event: Event<'_>, place: Place) -> Result<(), YamlError> {
+impl TreeBuilder {
+    fn handle_event(&mut self, event: Event<'_>, position: SourcePosition) -> Result<(), YamlError> {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                let kind = scalar(text, style, tag.as_deref());
-                self.put(Node { place, kind }, anchor)
+                let kind = classify_scalar(text, style, tag.as_deref());
+                self.add_node(YamlNode { position, kind }, anchor)
             }
-            Event::SequenceStart(anchor, _) => self.begin(place, anchor, Content::List(Vec::new())),
-            Event::MappingStart(anchor, _) => self.begin(place, anchor, Content::Map(Vec::new(), None)),
+            Event::SequenceStart(anchor, _) => {
+                self.open_collection(position, anchor, CollectionContent::List(Vec::new()))
+            }
+            Event::MappingStart(anchor, _) => {
+                self.open_collection(position, anchor, CollectionContent::Map(Vec::new(), None))
+            }
             Event::SequenceEnd | Event::MappingEnd => {
-                let Some(Open { place, anchor, content }) = self.open.pop() else { return Ok(()) };
-                let kind = match content {
-                    Content::List(items) => Kind::List(items),
-                    Content::Map(entries, _) => Kind::Map(entries),
+                let Some(OpenCollection { position, anchor, content }) = self.open.pop() else {
+                    return Ok(());
                 };
-                self.put(Node { place, kind }, anchor)
+                let kind = match content {
+                    CollectionContent::List(items) => NodeKind::List(items),
+                    CollectionContent::Map(entries, _) => NodeKind::Map(entries),
+                };
+                self.add_node(YamlNode { position, kind }, anchor)
             }
             Event::Alias(anchor) => {
                 let Some(node) = self.anchors.get(&anchor) else {
-                    let message = "an alias cannot stand within what it names".to_owned();
-                    return Err(YamlError { place, message });
+                    let message = "an alias cannot appear inside the node that it refers to".to_owned();
+                    return Err(YamlError { position, message });
                 };
-                self.check_depth(node.depth(), place)?;
+                self.check_depth(node.depth(), position)?;
                 let size = node.size();
-                self.count(size, place)?;
+                self.count_nodes(size, position)?;
                 let Some(node) = self.anchors.get(&anchor) else { return Ok(()) };
                 // Report errors at the alias, because the anchored node may be valid where it is defined.
-                let node = Node { place, kind: node.kind.clone() };
-                self.put(node, 0)
+                let node = YamlNode { position, kind: node.kind.clone() };
+                self.add_node(node, 0)
             }
             _ => Ok(()),
         }
     }
 
     /// Checks that a node with `depth` levels fits at the current nesting level.
-    fn check_depth(&self, depth: usize, place: Place) -> Result<(), YamlError> {
+    fn check_depth(&self, depth: usize, position: SourcePosition) -> Result<(), YamlError> {
         if self.open.len() + depth > MAX_DEPTH {
-            let message = format!("more than {MAX_DEPTH} lists and maps stand in one another");
-            return Err(YamlError { place, message });
+            let message = format!("lists and maps are nested more than {MAX_DEPTH} levels deep");
+            return Err(YamlError { position, message });
         }
         Ok(())
     }
 
-    fn begin(&mut self, place: Place, anchor: usize, content: Content) -> Result<(), YamlError> {
-        self.check_depth(1, place)?;
-        self.open.push(Open { place, anchor, content });
+    fn open_collection(
+        &mut self,
+        position: SourcePosition,
+        anchor: usize,
+        content: CollectionContent,
+    ) -> Result<(), YamlError> {
+        self.check_depth(1, position)?;
+        self.open.push(OpenCollection { position, anchor, content });
         Ok(())
     }
 
     /// Counts `nodes` toward [`MAX_NODES`]. Call this before copying nodes, so that the limit bounds memory.
-    fn count(&mut self, nodes: usize, place: Place) -> Result<(), YamlError> {
-        self.nodes += nodes;
-        match self.nodes > MAX_NODES {
+    fn count_nodes(&mut self, nodes: usize, position: SourcePosition) -> Result<(), YamlError> {
+        self.node_count += nodes;
+        match self.node_count > MAX_NODES {
             true => Err(YamlError {
-                place,
-                message: format!("there are more than {MAX_NODES} values: split the file"),
+                position,
+                message: format!("file has more than {MAX_NODES} values; split the file"),
             }),
             false => Ok(()),
         }
     }
 
-    fn put(&mut self, node: Node, anchor: usize) -> Result<(), YamlError> {
-        self.count(node.own_size(), node.place)?;
+    fn add_node(&mut self, node: YamlNode, anchor: usize) -> Result<(), YamlError> {
+        self.count_nodes(node.shallow_size(), node.position)?;
         if anchor > 0 {
-            self.count(node.size(), node.place)?;
+            self.count_nodes(node.size(), node.position)?;
             self.anchors.insert(anchor, node.clone());
         }
         match self.open.last_mut().map(|open| &mut open.content) {
             None => self.root = Some(node),
-            Some(Content::List(items)) => items.push(node),
-            Some(Content::Map(entries, key)) => match key.take() {
+            Some(CollectionContent::List(items)) => items.push(node),
+            Some(CollectionContent::Map(entries, key)) => match key.take() {
                 None => *key = Some(node),
                 Some(key) => entries.push((key, node)),
             },
@@ -330,59 +349,65 @@ impl Tree {
 mod tests {
     use super::*;
 
-    fn root(text: &str) -> Node {
-        read(text).unwrap().root.unwrap()
+    fn root(text: &str) -> YamlNode {
+        parse_first_document(text).unwrap().root.unwrap()
     }
 
-    fn value<'a>(node: &'a Node, key: &str) -> &'a Node {
-        let Kind::Map(entries) = &node.kind else { panic!("{node:?} is no map") };
-        let is_key = |node: &Node| matches!(&node.kind, Kind::Scalar { text, .. } if text == key);
+    fn value<'a>(node: &'a YamlNode, key: &str) -> &'a YamlNode {
+        let NodeKind::Map(entries) = &node.kind else { panic!("{node:?} is not a map") };
+        let is_key = |node: &YamlNode| matches!(&node.kind, NodeKind::Scalar { text, .. } if text == key);
         &entries.iter().find(|(node, _)| is_key(node)).unwrap().1
     }
 
     #[test]
-    fn nodes_know_their_places() {
+    fn nodes_have_source_positions() {
         let tree = root("a: 1\nb:\n  - c: 'x'\n    d: |\n      text\n");
-        let at = |node: &Node| node.place.to_string();
-        assert_eq!((at(&tree), at(value(&tree, "a"))), ("1:1".to_owned(), "1:4".to_owned()));
-        let Kind::List(items) = &value(&tree, "b").kind else { panic!("no list") };
-        assert_eq!((at(&items[0]), at(value(&items[0], "c"))), ("3:5".to_owned(), "3:8".to_owned()));
+        let position_of = |node: &YamlNode| node.position.to_string();
+        assert_eq!(
+            (position_of(&tree), position_of(value(&tree, "a"))),
+            ("1:1".to_owned(), "1:4".to_owned())
+        );
+        let NodeKind::List(items) = &value(&tree, "b").kind else { panic!("expected a list") };
+        assert_eq!(
+            (position_of(&items[0]), position_of(value(&items[0], "c"))),
+            ("3:5".to_owned(), "3:8".to_owned())
+        );
         let block = value(&items[0], "d");
-        assert_eq!(at(block), "4:8");
+        assert_eq!(position_of(block), "4:8");
         assert_eq!(
             block.kind,
-            Kind::Scalar { text: "text\n".to_owned(), plain: false, has_custom_tag: false }
+            NodeKind::Scalar { text: "text\n".to_owned(), plain: false, has_custom_tag: false }
         );
     }
 
     #[test]
-    fn aliases_are_copies_at_their_own_place() {
+    fn alias_is_copy_with_position_of_alias() {
         let tree = root("a: &x [1]\nb: *x\n");
         assert_eq!(value(&tree, "a").kind, value(&tree, "b").kind);
-        assert_eq!(value(&tree, "b").place, Place { line: 2, column: 4 });
+        assert_eq!(value(&tree, "b").position, SourcePosition { line: 2, column: 4 });
     }
 
     #[test]
-    fn aliases_cannot_fill_the_memory() {
+    fn limits_alias_expansion() {
         let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..9 {
-            let below = format!("*a{}", level - 1);
-            text += &format!("a{level}: &a{level} [{}]\n", vec![below; 10].join(", "));
+            let alias = format!("*a{}", level - 1);
+            text += &format!("a{level}: &a{level} [{}]\n", vec![alias; 10].join(", "));
         }
-        assert!(read(&text).unwrap_err().message.contains("more than"));
-        assert!(read(&"[".repeat(1000)).is_err());
+        assert!(parse_first_document(&text).unwrap_err().message.contains("more than"));
+        assert!(parse_first_document(&"[".repeat(1000)).is_err());
         let (open, close) = ("[".repeat(40), "]".repeat(40));
-        assert!(read(&format!("a: &a {open}{close}\nb: {open}*a{close}\n")).is_err());
+        assert!(parse_first_document(&format!("a: &a {open}{close}\nb: {open}*a{close}\n")).is_err());
         let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(100_000), vec!["*a"; 1_000].join(", "));
-        assert!(read(&long).unwrap_err().message.contains("more than"));
+        assert!(parse_first_document(&long).unwrap_err().message.contains("more than"));
     }
 
     #[test]
-    fn only_the_first_document_counts() {
-        assert_eq!(read(""), Ok(Document { root: None, more: false }));
-        assert!(!read("a: 1\n").unwrap().more);
-        assert!(!read("---\na: 1\n---\n").unwrap().more);
-        assert!(read("a: 1\n---\nb: 1\n").unwrap().more);
-        assert!(read("a: [1\n").is_err());
+    fn parses_first_document_and_detects_more() {
+        assert_eq!(parse_first_document(""), Ok(YamlDocument { root: None, has_more_documents: false }));
+        assert!(!parse_first_document("a: 1\n").unwrap().has_more_documents);
+        assert!(!parse_first_document("---\na: 1\n---\n").unwrap().has_more_documents);
+        assert!(parse_first_document("a: 1\n---\nb: 1\n").unwrap().has_more_documents);
+        assert!(parse_first_document("a: [1\n").is_err());
     }
 }

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use tricord_backup::{Manifest, list_backups};
+use tricord_backup::{BackupManifest, list_backups};
 
 use super::open_location;
 use crate::cli::table;
 
 const HELP: &str = "\
-Each backup can be restored alone: give PLACE/NAME to `tricord cluster restore --from`, or PLACE for the newest one. NEW is what \
-was written for a backup; the rest of it was there.
+Each backup can be restored independently: pass LOCATION/NAME to `tricord cluster restore --from`, or LOCATION for the \
+newest backup. The NEW column is the size of the files that the backup added; it shares its other files with earlier backups.
 
 Examples:
   tricord cluster backups --in /backup
@@ -23,7 +23,7 @@ Examples:
 #[command(after_help = HELP)]
 pub(crate) struct ListArguments {
     /// Backup location, as passed to `tricord cluster backup --into`
-    #[arg(long = "in", value_name = "PLACE")]
+    #[arg(long = "in", value_name = "LOCATION")]
     place: PathBuf,
     /// Print JSON
     #[arg(long)]
@@ -32,7 +32,7 @@ pub(crate) struct ListArguments {
 
 /// One backup in the output.
 #[derive(Serialize)]
-struct Row {
+struct BackupRow {
     name: String,
     state: String,
     created: Option<String>,
@@ -43,23 +43,23 @@ struct Row {
     new_bytes: Option<u64>,
 }
 
-impl Row {
-    fn new(name: &str, state: String, manifest: Option<Manifest>) -> Self {
-        let of = manifest.as_ref();
+impl BackupRow {
+    fn new(name: &str, state: String, manifest: Option<BackupManifest>) -> Self {
+        let manifest_ref = manifest.as_ref();
         Self {
             name: name.to_owned(),
             state,
-            shards: of.map(Manifest::copied_shards),
-            bytes: of.map(Manifest::bytes),
-            new_bytes: of.map(Manifest::new_bytes),
-            created: of.map(|manifest| manifest.created.clone()),
-            cluster_id: of.map(|manifest| manifest.cluster_id.clone()),
+            shards: manifest_ref.map(BackupManifest::copied_shards),
+            bytes: manifest_ref.map(BackupManifest::bytes),
+            new_bytes: manifest_ref.map(BackupManifest::new_bytes),
+            created: manifest_ref.map(|manifest| manifest.created.clone()),
+            cluster_id: manifest_ref.map(|manifest| manifest.cluster_id.clone()),
             missing: manifest.map(|manifest| manifest.missing).unwrap_or_default(),
         }
     }
 
     fn cells(&self) -> Vec<String> {
-        let bytes = |count: Option<u64>| count.map(table::bytes).unwrap_or_default();
+        let bytes = |count: Option<u64>| count.map(table::format_bytes).unwrap_or_default();
         vec![
             self.name.clone(),
             self.cluster_id.clone().unwrap_or_default(),
@@ -75,10 +75,10 @@ impl Row {
 pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     let location = open_location(&arguments.place)?;
     let mut rows = Vec::new();
-    for folder in list_backups(&location).await? {
-        let (state, manifest) = match Manifest::find(&location, &folder.name).await {
-            Ok(Some(manifest)) => (state(&manifest), Some(manifest)),
-            Ok(None) if folder.is_in_progress() => {
+    for backup in list_backups(&location).await? {
+        let (state, manifest) = match BackupManifest::find(&location, &backup.name).await {
+            Ok(Some(manifest)) => (describe_state(&manifest), Some(manifest)),
+            Ok(None) if backup.is_in_progress() => {
                 ("being written, or marks that backups are read".to_owned(), None)
             }
             // The backup was deleted or interrupted. Its directory may still hold files that other backups
@@ -86,28 +86,28 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
             Ok(None) => continue,
             Err(error) => (format!("{error:#}"), None),
         };
-        rows.push(Row::new(&folder.name, state, manifest));
+        rows.push(BackupRow::new(&backup.name, state, manifest));
     }
     // The legacy layout has a single backup at the top level of the location.
     if rows.is_empty()
-        && let Some(manifest) = Manifest::find(&location, "").await?
+        && let Some(manifest) = BackupManifest::find(&location, "").await?
     {
-        rows.push(Row::new(".", state(&manifest), Some(manifest)));
+        rows.push(BackupRow::new(".", describe_state(&manifest), Some(manifest)));
     }
     table::print(&match rows.as_slice() {
         _ if arguments.json => format!("{}\n", serde_json::to_string_pretty(&rows)?),
-        [] => format!("there are no backups in {}\n", location.shown()),
+        [] => format!("no backups found in {}\n", location.display_name()),
         rows => {
-            let cells: Vec<_> = rows.iter().map(Row::cells).collect();
+            let cells: Vec<_> = rows.iter().map(BackupRow::cells).collect();
             table::render(&["NAME", "CLUSTER", "SHARDS", "SIZE", "NEW", "STATE"], &cells)
         }
     })
 }
 
 /// Returns the value of the `state` field. The values are part of the JSON output and must not change.
-fn state(manifest: &Manifest) -> String {
+fn describe_state(manifest: &BackupManifest) -> String {
     match manifest.missing.len() as u64 {
         0 => "whole".to_owned(),
-        missing => format!("lacks {}", table::many(missing, "shard")),
+        missing => format!("lacks {}", table::format_count(missing, "shard")),
     }
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use tricord_backup::{RestoreOptions, restore_backup};
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 
 use super::{REPORTER, ThrottleArguments, open_location};
 use crate::cli::{self, TimeoutArguments, table};
 
 const HELP: &str = "\
 The cluster must be running, hold no data from clients, and have the same number of shards as the backup; nodes and \
-replicas may differ. Its own telemetry and rule results are replaced, so its processes do not need \
---own-telemetry=false. Nothing is changed until all files are verified. The cluster then rejects writes and queries until the restore has finished. Run the command again to resume an \
-interrupted restore.
+replicas may differ. Its self-monitoring data and rule results are replaced, so its processes do not need \
+--own-telemetry=false. Nothing is changed until all files are verified. The cluster then rejects writes and \
+queries until the restore has finished. Run the command again to resume an interrupted restore.
 
 Examples:
   tricord cluster restore --from /backup --metadata 10.0.0.1:7301
@@ -28,7 +28,7 @@ Examples:
 pub(crate) struct RestoreArguments {
     /// Backup to restore: LOCATION for the newest backup, or LOCATION/NAME for a specific one (see
     /// `tricord cluster backups`)
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "LOCATION")]
     from: PathBuf,
     /// Allow restoring a backup with missing shards
     #[arg(long)]
@@ -36,14 +36,14 @@ pub(crate) struct RestoreArguments {
     #[command(flatten)]
     throttle: ThrottleArguments,
     /// Maximum time to wait until the restored shards have enough in-sync replicas [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds)]
+    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
 /// Runs the command.
-pub(crate) async fn run(cluster: &Cluster, arguments: &RestoreArguments) -> Result<()> {
+pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -> Result<()> {
     let options = RestoreOptions {
         allow_partial: arguments.partial,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
@@ -52,7 +52,7 @@ pub(crate) async fn run(cluster: &Cluster, arguments: &RestoreArguments) -> Resu
     };
     let manifest = restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER).await?;
     table::print(&format!(
-        "cluster {} has the {} shards of the backup of cluster {} from {}\n",
+        "restored cluster {}: {} shards from the backup of cluster {} created at {}\n",
         cluster.map().cluster_id,
         manifest.copied_shards(),
         manifest.cluster_id,

@@ -4,18 +4,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use clap::Args;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::DrainRequest;
 
 use crate::cli::TimeoutArguments;
 use crate::cli::{self, table};
 
 /// Poll interval for the drain's progress.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Moves all replicas off a data node so that it can be removed
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct DrainArguments {
     /// Node ID, as shown by `cluster status`
     node: u64,
     /// Cancel the drain
@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait for the drain to finish [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds, conflicts_with = "no_wait")]
+    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Drain even if shards end up with fewer replicas than --replicas
     #[arg(long)]
@@ -35,35 +35,38 @@ pub(crate) struct Arguments {
 }
 
 /// Runs the command.
-pub(super) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
-    let Arguments { node, undo, allow_fewer_copies, .. } = *arguments;
-    let ask = || cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, arguments.patience.timeout);
+pub(super) async fn run(cluster: &ClusterHandle, arguments: &DrainArguments) -> Result<()> {
+    let DrainArguments { node, undo, allow_fewer_copies, .. } = *arguments;
+    let request_drain =
+        || cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, arguments.patience.timeout);
     if undo {
-        ask().await?;
-        return table::print(&format!("node {node} takes copies again\n"));
+        request_drain().await?;
+        return table::print(&format!("drain canceled; node {node} accepts replicas again\n"));
     }
     let deadline = arguments.wait.map(|wait| Instant::now() + wait);
-    let mut said = String::new();
+    let mut last_line = String::new();
     loop {
-        let now = ask().await?;
-        let line = match now.remaining {
-            0 => format!("node {node} holds no shard and can be switched off\n"),
-            left => format!(
+        let status = request_drain().await?;
+        let line = match status.remaining {
+            0 => format!("node {node} holds no shards and can be shut down\n"),
+            remaining => format!(
                 "node {node} still holds {}; {}\n",
-                table::many(u64::from(left), "shard"),
-                now.waits_for
+                table::format_count(u64::from(remaining), "shard"),
+                status.waits_for
             ),
         };
-        if said != line {
+        if last_line != line {
             table::print(&line)?;
-            said = line;
+            last_line = line;
         }
-        if now.remaining == 0 || arguments.no_wait {
+        if status.remaining == 0 || arguments.no_wait {
             return Ok(());
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            bail!("the drain goes on, but did not end in time; --undo takes it back");
+            bail!(
+                "timed out waiting for the drain, which continues in the background; use --undo to cancel it"
+            );
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::GoneResponse;
 
@@ -12,7 +12,7 @@ use crate::cli::table;
 
 /// Marks an unreachable data node as permanently lost and immediately re-replicates its shards
 #[derive(Debug, Args)]
-pub(crate) struct Arguments {
+pub(crate) struct GoneArguments {
     /// Node ID, as shown by `cluster status`
     node: u64,
     #[command(flatten)]
@@ -20,35 +20,43 @@ pub(crate) struct Arguments {
 }
 
 /// Marks the node as lost in the metadata group and prints the effect on its replicas.
-pub(super) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
+pub(super) async fn run(cluster: &ClusterHandle, arguments: &GoneArguments) -> Result<()> {
     let node = NodeId(arguments.node);
-    let answer = cluster.gone(node, arguments.patience.timeout).await?;
-    table::print(&text(node, &answer))
+    let response = cluster.mark_gone(node, arguments.patience.timeout).await?;
+    table::print(&describe_outcome(node, &response))
 }
 
-fn text(node: NodeId, answer: &GoneResponse) -> String {
-    let GoneResponse { copies, homeless, down } = *answer;
+fn describe_outcome(node: NodeId, response: &GoneResponse) -> String {
+    let GoneResponse { copies, homeless, down } = *response;
     if copies == 0 {
-        return format!("node {node} is given up; it held no copy\n");
+        return format!("node {node} is marked as lost; it held no replicas\n");
     }
-    let are = |count| if count == 1 { "is" } else { "are" };
-    let all = table::many(u64::from(copies), "copy");
-    let mut text = format!("node {node} is given up: ");
+    let verb = |count| if count == 1 { "is" } else { "are" };
+    let replicas = table::format_count(u64::from(copies), "replica");
+    let mut text = format!("node {node} is marked as lost: ");
     text.push_str(&match (copies - homeless, homeless) {
-        (made, 0) => {
-            format!("its {all} {} made on other data nodes now, see `tricord cluster status`\n", are(made))
+        (placed, 0) => {
+            format!(
+                "its {replicas} {} being recreated on other data nodes; see `tricord cluster status`\n",
+                verb(placed)
+            )
         }
-        (0, _) => "no other data node can take a copy of its shards yet; they are made as soon as there is one\n".into(),
-        (made, left) => format!(
-            "{made} of its {all} {} made on other data nodes now, {left} as soon as there is one more, or more room\n",
-            are(made)
+        (0, _) => {
+            "no other data node can accept its replicas yet; they will be recreated when one is available\n"
+                .into()
+        }
+        (placed, unplaced) => format!(
+            "{placed} of its {replicas} {} being recreated on other data nodes; the remaining \
+             {unplaced} must wait for another node or more disk space\n",
+            verb(placed)
         ),
     });
     if down > 0 {
-        let (shards, have) = (table::many(u64::from(down), "shard"), if down == 1 { "has" } else { "have" });
+        let (shards, have) =
+            (table::format_count(u64::from(down), "shard"), if down == 1 { "has" } else { "have" });
         text.push_str(&format!(
-            "{shards} {have} no other copy that is in sync and alive: if its disk has survived after all, start the node \
-             again; if not, restore a backup\n"
+            "{shards} {have} no other live in-sync replica; restart the node if its disk is intact, or \
+             else restore a backup\n"
         ));
     }
     text
@@ -59,14 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_is_said() {
-        let said = |copies, homeless, down| text(NodeId(3), &GoneResponse { copies, homeless, down });
-        assert!(said(0, 0, 0).contains("held no copy"));
-        assert!(said(16, 0, 0).contains("its 16 copies are made on other data nodes now"));
-        assert!(said(16, 16, 0).contains("as soon as there is one"));
+    fn describes_re_replication_outcome() {
+        let describe =
+            |copies, homeless, down| describe_outcome(NodeId(3), &GoneResponse { copies, homeless, down });
+        assert!(describe(0, 0, 0).contains("held no replicas"));
+        assert!(describe(16, 0, 0).contains("its 16 replicas are being recreated on other data nodes"));
+        assert!(describe(16, 16, 0).contains("when one is available"));
         assert!(
-            said(16, 4, 2).contains("12 of its 16 copies")
-                && said(16, 4, 2).contains("2 shards have no other")
+            describe(16, 4, 2).contains("12 of its 16 replicas")
+                && describe(16, 4, 2).contains("2 shards have no other")
         );
     }
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
-use tricord_metadata_client::{Cluster, convert};
+use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::{ByteSize, HumanDuration, LimitOverrides};
 use tricord_wire::proto::metadata as pb;
 
@@ -11,18 +11,18 @@ use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 const HELP: &str = "\
-Ingesters take them over within a second or so, and keep them while metadata is away. What is not given here is as \
-ingester.limits in their settings says; so is always the retention class.
+Ingesters apply changes within about a second, and keep them while the metadata group is unavailable. Limits without an \
+override come from ingester.limits in the ingester's settings. The retention class cannot be overridden.
 
 Examples:
-  tricord tenant limits                                    (all tenants with limits of their own)
+  tricord tenant limits                                    (list all overrides)
   tricord tenant limits shop --rate 50000 --burst 1000000
-  tricord tenant limits shop --clear                       (all of them as the settings say again)";
+  tricord tenant limits shop --clear                       (revert to the configured limits)";
 
 /// Shows and sets per-tenant limit overrides
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(crate) struct Arguments {
+pub(crate) struct LimitsArguments {
     /// Tenant ID [default: show all tenants]
     tenant: Option<String>,
     /// Sustained ingestion rate in samples, spans and log records per second; 0 for unlimited
@@ -71,8 +71,8 @@ pub(crate) struct Arguments {
     json: bool,
 }
 
-impl Arguments {
-    fn given(&self) -> LimitOverrides {
+impl LimitsArguments {
+    fn to_overrides(&self) -> LimitOverrides {
         LimitOverrides {
             rate: self.rate,
             burst: self.burst,
@@ -91,66 +91,67 @@ impl Arguments {
 }
 
 /// Applies the requested changes, if any, and prints the overrides of one tenant or all tenants.
-pub(crate) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
-    let (said, tenant, clear) = (arguments.given(), arguments.tenant.as_ref(), arguments.clear);
-    let limit = arguments.patience.timeout;
-    if clear && !said.is_empty() {
+pub(crate) async fn run(cluster: &ClusterHandle, arguments: &LimitsArguments) -> Result<()> {
+    let (requested, tenant, clear) = (arguments.to_overrides(), arguments.tenant.as_ref(), arguments.clear);
+    let timeout = arguments.patience.timeout;
+    if clear && !requested.is_empty() {
         bail!(
-            "--clear takes all limits of the tenant back, and a value beside it sets one: run it with --clear first to drop \
-             the others, or leave --clear out to keep them"
+            "--clear cannot be combined with limit values; run --clear first to remove the other \
+             overrides, or omit --clear to keep them"
         );
     }
     let mut limits = match tenant {
-        Some(tenant) if clear || !said.is_empty() => {
+        Some(tenant) if clear || !requested.is_empty() => {
             let request = pb::SetLimitsRequest {
                 tenant: tenant.clone(),
-                limits: Some(convert::limits_to_proto(&said)),
+                limits: Some(convert::limits_to_proto(&requested)),
                 clear,
             };
-            let limits = cluster.set_limits(request, limit).await?.limits;
-            let now = convert::limits_from_proto(&limits.unwrap_or_default());
-            let mut wanted = now.clone();
-            wanted.overlay(&said);
-            if wanted != now {
+            let limits = cluster.set_limits(request, timeout).await?.limits;
+            let stored = convert::limits_from_proto(&limits.unwrap_or_default());
+            let mut expected = stored.clone();
+            expected.overlay(&requested);
+            if expected != stored {
                 bail!(
-                    "the metadata service is of an older build that does not know all of these limits: upgrade its members first"
+                    "the metadata group runs an older version that does not support all of these \
+                     limits; upgrade its members first"
                 );
             }
             vec![pb::TenantLimits { tenant: tenant.clone(), limits }]
         }
-        _ => cluster.status(limit).await?.map.unwrap_or_default().limits,
+        _ => cluster.status(timeout).await?.map.unwrap_or_default().limits,
     };
-    limits.retain(|one| tenant.is_none_or(|tenant| *tenant == one.tenant) && one.limits.is_some());
+    limits.retain(|entry| tenant.is_none_or(|tenant| *tenant == entry.tenant) && entry.limits.is_some());
     let limits: Vec<(String, LimitOverrides)> = limits
         .into_iter()
-        .map(|one| (one.tenant, convert::limits_from_proto(&one.limits.unwrap_or_default())))
+        .map(|entry| (entry.tenant, convert::limits_from_proto(&entry.limits.unwrap_or_default())))
         .collect();
-    table::print(&if arguments.json { as_json(&limits)? } else { as_text(tenant, &limits) })
+    table::print(&if arguments.json { render_json(&limits)? } else { render_text(tenant, &limits) })
 }
 
-fn as_json(limits: &[(String, LimitOverrides)]) -> Result<String> {
+fn render_json(limits: &[(String, LimitOverrides)]) -> Result<String> {
     let tenants = limits.iter().map(|(tenant, limits)| Ok((tenant.clone(), serde_json::to_value(limits)?)));
     let tenants: serde_json::Map<String, Value> = tenants.collect::<Result<_>>()?;
     Ok(format!("{:#}\n", json!({ "tenants": tenants })))
 }
 
-fn as_text(tenant: Option<&String>, limits: &[(String, LimitOverrides)]) -> String {
+fn render_text(tenant: Option<&String>, limits: &[(String, LimitOverrides)]) -> String {
     if limits.is_empty() {
-        let who = tenant.map_or("no tenant has".to_owned(), |tenant| format!("tenant {tenant} has no"));
-        let what = if tenant.is_some() { "limits" } else { "limits of its own" };
-        return format!("{who} {what} here: what ingester.limits in the settings says holds\n");
+        let subject = tenant.map_or("no tenant has".to_owned(), |tenant| format!("tenant {tenant} has no"));
+        let object = if tenant.is_some() { "overrides" } else { "limit overrides" };
+        return format!("{subject} {object}; the limits from the ingester.limits setting apply\n");
     }
     // Print one row per override, because a tenant usually overrides only a few of the many limits.
     let mut rows = Vec::new();
-    for (tenant, of) in limits {
-        for (name, value) in LimitOverrides::NAMES.iter().zip(of.values()) {
+    for (tenant, overrides) in limits {
+        for (name, value) in LimitOverrides::NAMES.iter().zip(overrides.values()) {
             if let Some(value) = value {
                 rows.push(vec![tenant.clone(), name.replace('_', "-"), value.to_string()]);
             }
         }
     }
     format!(
-        "{}\neverything else is as the settings say\n",
+        "{}\nall other limits come from the settings\n",
         table::render(&["tenant", "limit", "value"], &rows)
     )
 }

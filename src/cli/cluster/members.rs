@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
@@ -12,7 +12,7 @@ use crate::cli::table;
 
 /// A member counts as unreachable if the leader has had no response from it for this many milliseconds. The
 /// leader sends several heartbeats per second.
-const SILENT_AFTER_MS: u64 = 3_000;
+const UNREACHABLE_AFTER_MS: u64 = 3_000;
 
 /// Adds a member to the metadata group
 #[derive(Debug, Args)]
@@ -46,69 +46,78 @@ pub(crate) struct ReplaceArguments {
 }
 
 /// Adds a member. The process must run `tricord metadata` with an empty data directory.
-pub(super) async fn join(cluster: &Cluster, arguments: &JoinArguments) -> Result<()> {
-    let JoinArguments { address, patience } = arguments;
+pub(super) async fn join(cluster: &ClusterHandle, arguments: &JoinArguments) -> Result<()> {
+    let JoinArguments { address, patience: timeout_arguments } = arguments;
     let request = pb::ChangeMemberRequest { rpc: address.clone(), ..Default::default() };
-    let members = add(cluster, patience.timeout, request).await?;
-    ensure!(stands(&members, address, None), "{address} did not become a member that votes: ask again");
-    table::print(&format!("{address} is a member now\n\n{}", render(&members)))
+    let members = add_member(cluster, timeout_arguments.timeout, request).await?;
+    ensure!(
+        is_voter(&members, address, None),
+        "{address} did not become a voting member; run the command again"
+    );
+    table::print(&format!("{address} joined the metadata group\n\n{}", render(&members)))
 }
 
 /// Removes a member, whose process can then be shut down.
-pub(super) async fn remove(cluster: &Cluster, arguments: &RemoveArguments) -> Result<()> {
-    let RemoveArguments { member, patience } = *arguments;
-    let members = take_out(cluster, patience.timeout, member).await?;
-    table::print(&format!("member {member} is gone\n\n{}", render(&members)))
+pub(super) async fn remove(cluster: &ClusterHandle, arguments: &RemoveArguments) -> Result<()> {
+    let RemoveArguments { member, patience: timeout_arguments } = *arguments;
+    let members = remove_member(cluster, timeout_arguments.timeout, member).await?;
+    table::print(&format!("member {member} was removed\n\n{}", render(&members)))
 }
 
 /// Replaces a member, which may be lost. The new member may reuse the old member's address.
-pub(super) async fn replace(cluster: &Cluster, arguments: &ReplaceArguments) -> Result<()> {
-    let (member, address, limit) = (arguments.member, &arguments.address, arguments.patience.timeout);
+pub(super) async fn replace(cluster: &ClusterHandle, arguments: &ReplaceArguments) -> Result<()> {
+    let (member, address, timeout) = (arguments.member, &arguments.address, arguments.patience.timeout);
     let request = pb::ChangeMemberRequest { rpc: address.clone(), member, remove: false };
-    let mut members = add(cluster, limit, request).await?;
+    let mut members = add_member(cluster, timeout, request).await?;
     // A leader with an older version only adds members, and mistakes an existing member at this address for
     // the new member.
-    if !stands(&members, address, Some(member)) {
+    if !is_voter(&members, address, Some(member)) {
         bail!(
-            "nothing was replaced: the metadata member that leads is of an older build, which cannot put a new member at \
-             the address of an old one. Upgrade all members first, or give the new one another address"
+            "no member was replaced: the metadata leader runs an older version that cannot reuse the \
+             address of an existing member; upgrade all members first, or give the new member a \
+             different address"
         );
     }
-    if members.iter().any(|one| one.member == member) {
-        members = take_out(cluster, limit, member).await?;
+    if members.iter().any(|status| status.member == member) {
+        members = remove_member(cluster, timeout, member).await?;
     }
-    table::print(&format!("{address} is in the place of member {member}\n\n{}", render(&members)))
+    table::print(&format!("{address} replaced member {member}\n\n{}", render(&members)))
 }
 
 /// Returns whether a member other than `replaced` is a voter at `address`.
-fn stands(members: &[pb::MemberStatus], address: &str, replaced: Option<u64>) -> bool {
-    members.iter().any(|one| one.rpc == address && one.voter && Some(one.member) != replaced)
+fn is_voter(members: &[pb::MemberStatus], address: &str, replaced: Option<u64>) -> bool {
+    members.iter().any(|status| status.rpc == address && status.voter && Some(status.member) != replaced)
 }
 
-async fn add(
-    cluster: &Cluster,
-    limit: Duration,
+async fn add_member(
+    cluster: &ClusterHandle,
+    timeout: Duration,
     request: pb::ChangeMemberRequest,
 ) -> Result<Vec<pb::MemberStatus>> {
     let address = request.rpc.clone();
-    let why = || {
+    let error_context = || {
         format!(
-            "{address} did not join; `tricord metadata` must run there, on an empty directory, and advertise this address"
+            "{address} did not join; check that `tricord metadata` runs there with an empty data \
+             directory and advertises this address"
         )
     };
-    cluster.change_member(request, limit).await.with_context(why)
+    cluster.change_member(request, timeout).await.with_context(error_context)
 }
 
-async fn take_out(cluster: &Cluster, limit: Duration, member: u64) -> Result<Vec<pb::MemberStatus>> {
+async fn remove_member(
+    cluster: &ClusterHandle,
+    timeout: Duration,
+    member: u64,
+) -> Result<Vec<pb::MemberStatus>> {
     let request = pb::ChangeMemberRequest { remove: true, member, ..Default::default() };
-    cluster.change_member(request, limit).await.with_context(|| format!("member {member} was not removed"))
+    cluster.change_member(request, timeout).await.with_context(|| format!("cannot remove member {member}"))
 }
 
 /// Renders the members as a table, followed by their [`summary`].
 pub(super) fn render(members: &[pb::MemberStatus]) -> String {
     let rows = members.iter().map(|member| {
-        let votes = if member.voter { "voter" } else { "learner" };
-        vec![member.member.to_string(), member.rpc.clone(), votes.to_owned()]
+        let kind = if member.voter { "voter" } else { "learner" };
+        vec![member.member.to_string(), member.rpc.clone(), kind.to_owned()]
     });
     let table = table::render(&["metadata", "rpc", "kind"], &rows.collect::<Vec<_>>());
     format!("{table}\n{}", summary(members))
@@ -118,20 +127,24 @@ pub(super) fn render(members: &[pb::MemberStatus]) -> String {
 pub(super) fn summary(members: &[pb::MemberStatus]) -> String {
     let voters: Vec<_> = members.iter().filter(|member| member.voter).collect();
     // Older versions do not report when each member last responded.
-    let tells = members.iter().any(|member| member.heard_age_ms.is_some());
-    let is_silent = |age_ms: Option<u64>| tells && age_ms.is_none_or(|age_ms| age_ms > SILENT_AFTER_MS);
-    let silent: Vec<_> = voters.iter().filter(|member| is_silent(member.heard_age_ms)).collect();
-    let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(silent.len());
-    let mut text = match (voters.len(), spare) {
-        (1, _) => "1 member votes, and it must not be lost\n".to_owned(),
-        (count, 0) => format!("{count} members vote, and none of those that answer may be lost\n"),
-        (count, _) => format!("{count} members vote, and {spare} may be lost\n"),
+    let reports_contact_age = members.iter().any(|member| member.heard_age_ms.is_some());
+    let is_unreachable = |age_ms: Option<u64>| {
+        reports_contact_age && age_ms.is_none_or(|age_ms| age_ms > UNREACHABLE_AFTER_MS)
     };
-    for member in silent {
+    let unreachable: Vec<_> = voters.iter().filter(|member| is_unreachable(member.heard_age_ms)).collect();
+    let tolerated_failures = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
+    let mut text = match (voters.len(), tolerated_failures) {
+        (1, _) => "1 voting member; the group cannot tolerate a failure\n".to_owned(),
+        (count, 0) => format!("{count} voting members; the group cannot tolerate a further failure\n"),
+        (count, _) => {
+            format!("{count} voting members; the group can tolerate the loss of {tolerated_failures}\n")
+        }
+    };
+    for member in unreachable {
         let pb::MemberStatus { member, rpc, .. } = member;
         text.push_str(&format!(
-            "member {member} at {rpc} does not answer: start it, or, if its disk is lost, run `tricord cluster replace \
-             {member} HOST:PORT`\n"
+            "member {member} at {rpc} is unreachable; start it, or run `tricord cluster replace \
+             {member} HOST:PORT` if its disk is lost\n"
         ));
     }
     text

@@ -1,12 +1,12 @@
 //! `tricord cluster recover`: rebuilds a lost metadata group from the state of the data nodes.
 //!
-//! [`Survey::check_lost`] decides whether recovery is safe.
+//! [`NodeReports::check_recoverable`] decides whether recovery is safe.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use tricord_metadata_client::{Cluster, Dial, Survey, Tcp, convert, survey};
+use tricord_metadata_client::{ClusterHandle, Dialer, NodeReports, TcpDialer, convert, discover_nodes};
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
@@ -14,12 +14,13 @@ use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 const HELP: &str = "\
-For a cluster whose metadata members have lost their disks, all or so many that no majority can come back. Data nodes must \
-run, fewer than min_insync of them may be away, and none may have heard of the old group for 10 s. Start `tricord metadata` on \
-empty directories, best at the old addresses, and name these members with --metadata. Without --confirm nothing is changed: \
-the command says what it found. No data that was acknowledged is lost, and the cluster keeps its id. Groups of rules that were \
-set through the API were in the old group alone: set them again. If members with --create-cluster have created a new cluster \
-on their empty directories, it is discarded, provided that it never had data.
+Use this command if so many metadata members have lost their disks that the group cannot regain a quorum. The data nodes \
+must be running: fewer than min_insync may be down, and none may have had contact with the old group in the last 10 s. \
+Start `tricord metadata` with empty data directories, preferably at the old addresses, and list these members in \
+--metadata. Without --confirm, the command only prints what it would do. No acknowledged data is lost, and the cluster \
+keeps its ID. Rule groups that were created through the API existed only in the old group, so create them again. \
+If members with --create-cluster have created a new cluster \
+in their empty directories, it is discarded, provided that it never had data.
 
 Example:
   tricord cluster recover --metadata 10.0.0.1:7301,10.0.0.2:7301,10.0.0.3:7301 --data-nodes 10.0.1.1:7301";
@@ -27,7 +28,7 @@ Example:
 /// Forms a new metadata group for a cluster that has permanently lost its metadata
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(crate) struct Arguments {
+pub(crate) struct RecoverArguments {
     /// The --rpc-listen addresses of one or more data nodes; the other nodes are discovered from them
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
     data_nodes: Vec<String>,
@@ -40,55 +41,65 @@ pub(crate) struct Arguments {
 }
 
 /// Minimum time allowed for the new members to elect their first leader.
-const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(60);
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
-pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arguments) -> Result<()> {
-    let (nodes, limit) = (&arguments.data_nodes, arguments.patience.timeout);
+pub(super) async fn run(
+    cluster: &ClusterHandle,
+    members: Vec<String>,
+    arguments: &RecoverArguments,
+) -> Result<()> {
+    let (nodes, timeout) = (&arguments.data_nodes, arguments.patience.timeout);
     let mut unused_cluster = None;
     for member in &members {
         unused_cluster = check_member(member).await?.or(unused_cluster);
     }
-    let found = survey(&Tcp, nodes, "").await?;
-    found.check_lost()?;
-    let id = &found.map.cluster_id;
+    let survey_result = discover_nodes(&TcpDialer, nodes, "").await?;
+    survey_result.check_recoverable()?;
+    let cluster_id = &survey_result.map.cluster_id;
     let Some(confirmed) = &arguments.confirm else {
-        table::print(&describe(&found, &members))?;
+        table::print(&describe_plan(&survey_result, &members))?;
         if let Some(unused) = &unused_cluster {
             table::print(&format!(
                 "cluster {unused}, which these members created and which has no data, would be discarded\n"
             ))?;
         }
         bail!(
-            "nothing is changed yet. If the old metadata group is lost for good, stop what is left of it and run this again \
-             with --confirm {id}"
+            "nothing was changed; if the old metadata group is permanently lost, stop its remaining \
+             members and run this command again with --confirm {cluster_id}"
         );
     };
-    ensure!(confirmed == id, "the data nodes are of cluster {id}, not {confirmed}: nothing is changed");
+    ensure!(
+        confirmed == cluster_id,
+        "the data nodes belong to cluster {cluster_id}, not {confirmed}; nothing was changed"
+    );
     // Claim the data nodes, so that no second group can be recovered from them. Only the state that they
     // report after the claim is authoritative.
     let claim = format!("{:032x}", rand::random::<u128>());
-    let found = survey(&Tcp, nodes, &claim).await?;
-    found.check_lost()?;
+    let survey_result = discover_nodes(&TcpDialer, nodes, &claim).await?;
+    survey_result.check_recoverable()?;
     let request = pb::InitRequest {
         members,
-        shards: found.map.shard_count(),
-        replicas: found.map.replicas,
-        min_insync: found.map.min_insync,
-        recover: Some(convert::map_to_proto(&found.map)),
+        shards: survey_result.map.shard_count(),
+        replicas: survey_result.map.replicas,
+        min_insync: survey_result.map.min_insync,
+        recover: Some(convert::map_to_proto(&survey_result.map)),
     };
-    let formed =
-        cluster.init(request, FIRST_LEADER_LIMIT.max(limit)).await.context("the group was not formed")?;
-    let status = cluster.status(limit).await?;
+    let response = cluster
+        .init(request, FIRST_ELECTION_TIMEOUT.max(timeout))
+        .await
+        .context("cannot form the new metadata group")?;
+    let status = cluster.status(timeout).await?;
     table::print(&format!(
-        "cluster {} has a metadata group again\n{}\ngive all processes its addresses (--metadata), if they are others than \
-         before\n",
-        formed.cluster_id,
+        "recovered the metadata group of cluster {}\n{}\nif the member addresses have changed, update \
+         --metadata on all processes\n",
+        response.cluster_id,
         members::render(&status.members)
     ))?;
     if let Some(unused) = unused_cluster {
         table::print(&format!(
-            "the empty cluster {unused} is discarded; restart the ingesters and proxies that started while it existed\n"
+            "the empty cluster {unused} was discarded; restart the ingesters and proxies that started \
+             while it existed\n"
         ))?;
     }
     Ok(())
@@ -97,34 +108,36 @@ pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arg
 /// Checks that the member at `address` supports recovery and has an empty data directory. A member of an
 /// unused cluster is also accepted, in which case the ID of that cluster is returned.
 async fn check_member(address: &str) -> Result<Option<String>> {
-    let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
-    let asked = tokio::time::timeout(super::CONNECT_LIMIT, Tcp.metadata(address)?.raft(who)).await;
-    let answer = asked.with_context(|| format!("no metadata member answers at {address}"))?;
-    let answer = answer.with_context(|| format!("{address} cannot be a member of the new group"))?;
-    if answer.born && !answer.unused {
+    let identity_request = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
+    let result =
+        tokio::time::timeout(super::CONNECT_TIMEOUT, TcpDialer.metadata(address)?.raft(identity_request))
+            .await;
+    let identity = result.with_context(|| format!("metadata member at {address} is unreachable"))?;
+    let identity = identity.with_context(|| format!("{address} cannot be a member of the new group"))?;
+    if identity.born && !identity.unused {
         bail!(
-            "{address} has the directory of member {} of cluster {}: a new group is formed of members on empty ones. Stop it, \
-             move its directory away, and start it again",
-            answer.member,
-            answer.cluster_id
+            "{address} has the data directory of member {} of cluster {}, but recovery requires empty \
+             directories; stop the member, move its directory away, and restart it",
+            identity.member,
+            identity.cluster_id
         );
     }
-    Ok(answer.unused.then_some(answer.cluster_id))
+    Ok(identity.unused.then_some(identity.cluster_id))
 }
 
-fn describe(found: &Survey, members: &[String]) -> String {
-    let map = &found.map;
+fn describe_plan(survey_result: &NodeReports, members: &[String]) -> String {
+    let map = &survey_result.map;
     let alive = map.nodes.iter().filter(|node| node.alive).count();
     let mut text = format!(
-        "cluster {}: {}, {} {}; metadata was last heard {} s ago\n",
+        "cluster {}: {}, {} {}; last contact with the metadata group was {} s ago\n",
         map.cluster_id,
-        table::many(u64::from(map.shard_count()), "shard"),
-        table::many(alive as u64, "data node"),
-        if alive == 1 { "answers" } else { "answer" },
-        found.metadata_heard.as_secs()
+        table::format_count(u64::from(map.shard_count()), "shard"),
+        table::format_count(alive as u64, "data node"),
+        if alive == 1 { "is reachable" } else { "are reachable" },
+        survey_result.map_age.as_secs()
     );
-    for (node, why) in &found.silent {
-        text.push_str(&format!("node {node} does not answer and would be taken for dead: {why}\n"));
+    for (node, reason) in &survey_result.unreachable {
+        text.push_str(&format!("node {node} is unreachable and would be marked as dead: {reason}\n"));
     }
     text.push_str(&format!("the new metadata group would be {}\n", members.join(", ")));
     text

@@ -9,67 +9,71 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-use tricord_metadata_client::Cluster;
+use tricord_metadata_client::ClusterHandle;
 
-use super::children::Children;
-use super::plan::{self, Topology};
-use super::{refuse_taken_ports, take_ids, wait_ready};
+use super::children::ChildSupervisor;
+use super::plan::{self, ClusterTopology};
+use super::{ensure_ports_free, update_process_ids, wait_ready};
 use crate::cli::table;
 use crate::server::data_dir;
 
 /// Timeout for a new node to become ready.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the new node to appear in `cluster.json`.
-const ANSWER_LIMIT: Duration = Duration::from_secs(75);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Installs the handler for SIGUSR1, which requests a new data node.
-pub(super) fn requests() -> Result<tokio::signal::unix::Signal> {
-    signal(SignalKind::user_defined1()).context("cannot take signals")
+pub(super) fn listen_for_requests() -> Result<tokio::signal::unix::Signal> {
+    signal(SignalKind::user_defined1()).context("cannot install the signal handler")
 }
 
 /// Starts one more data node and waits until it is ready.
-pub(super) async fn one_node(children: &mut Children, topology: &mut Topology) -> Result<()> {
-    let process = plan::added(topology, topology.added + 1);
-    refuse_taken_ports(std::slice::from_ref(&process))?;
+pub(super) async fn start_node(children: &mut ChildSupervisor, topology: &mut ClusterTopology) -> Result<()> {
+    let process = plan::added_node(topology, topology.added_nodes + 1);
+    ensure_ports_free(std::slice::from_ref(&process))?;
     // Persist the count before the node starts: once it has registered, it must be part of the cluster after
     // a restart.
-    plan::write_added(&topology.dir, topology.added + 1)?;
-    topology.added += 1;
-    tracing::info!(process = process.name, "a data node is added");
-    let (http, cluster) = (process.http.clone(), Cluster::connect(&children.addresses("metadata"))?);
+    plan::write_added_count(&topology.dir, topology.added_nodes + 1)?;
+    topology.added_nodes += 1;
+    tracing::info!(process = process.name, "adding data node");
+    let (http, cluster) =
+        (process.http.clone(), ClusterHandle::connect(&children.rpc_addresses("metadata"))?);
     children.add(process)?;
-    wait_ready(vec![(http.clone(), http)], Instant::now() + READY_LIMIT, || Ok(())).await?;
-    take_ids(children, &cluster).await
+    wait_ready(vec![(http.clone(), http)], Instant::now() + READY_TIMEOUT, || Ok(())).await?;
+    update_process_ids(children, &cluster).await
 }
 
 /// Requests a new data node from the cluster that is running in `dir`, and waits for it.
-pub(super) async fn ask(dir: &Path) -> Result<()> {
-    let list = dir.join("cluster.json");
-    let before = rows(&list).with_context(|| {
-        format!("no local cluster is ready in {}: start one, or name its --data-dir", dir.display())
+pub(super) async fn request_node(dir: &Path) -> Result<()> {
+    let list_path = dir.join("cluster.json");
+    let before = read_process_list(&list_path).with_context(|| {
+        format!(
+            "no local cluster is ready in {}; start one, or set --data-dir to its directory",
+            dir.display()
+        )
     })?;
-    let holder = data_dir::holder(dir).with_context(|| {
-        format!("no local cluster runs in {}: start it without --add-node", dir.display())
+    let holder = data_dir::lock_holder(dir).with_context(|| {
+        format!("no local cluster is running in {}; start it without --add-node", dir.display())
     })?;
-    let pid = Pid::from_raw(holder).with_context(|| format!("{holder} is not a process id"))?;
-    kill_process(pid, Signal::USR1).with_context(|| format!("cannot reach process {holder}"))?;
-    let deadline = Instant::now() + ANSWER_LIMIT;
+    let pid = Pid::from_raw(holder).with_context(|| format!("{holder} is not a valid process ID"))?;
+    kill_process(pid, Signal::USR1).with_context(|| format!("cannot signal process {holder}"))?;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
-        let now = rows(&list).unwrap_or_default();
-        if now.len() > before.len()
-            && let Some(added) = now.last()
+        let current = read_process_list(&list_path).unwrap_or_default();
+        if current.len() > before.len()
+            && let Some(added) = current.last()
         {
-            let text = |name: &str| added[name].as_str().unwrap_or_default().to_owned();
-            let said = format!("{} runs, with its HTTP listener at {}\n", text("name"), text("http"));
-            return table::print(&said);
+            let field = |name: &str| added[name].as_str().unwrap_or_default().to_owned();
+            let message = format!("{} is running and serves HTTP at {}\n", field("name"), field("http"));
+            return table::print(&message);
         }
         if Instant::now() > deadline {
-            bail!("the cluster did not add a node in time; its log says why");
+            bail!("timed out waiting for the cluster to add a node; see its log for the cause");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-fn rows(list: &Path) -> Result<Vec<Value>> {
-    Ok(serde_json::from_slice(&std::fs::read(list)?)?)
+fn read_process_list(list_path: &Path) -> Result<Vec<Value>> {
+    Ok(serde_json::from_slice(&std::fs::read(list_path)?)?)
 }

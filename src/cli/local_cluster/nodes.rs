@@ -6,21 +6,21 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use tricord_metadata_client::{Cluster, Heartbeat, Identity, NodeAddress, Report};
+use tricord_metadata_client::{ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity};
 use tricord_wire::proto::metadata::MetadataStatusResponse;
 
-use super::plan::{self, Process};
+use super::plan::{self, ChildProcess};
 
 /// Lists the drained data nodes. They are stored on disk because the metadata group eventually removes an
 /// empty node.
-const FILE: &str = "drained-nodes";
+const DRAINED_NODES_FILE: &str = "drained-nodes";
 /// Poll interval for the drain state while a data node is stopped.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether any data node has registered with the metadata group before.
-pub(super) fn any_registered(processes: &[Process], dir: &Path) -> Result<bool> {
+pub(super) fn any_registered(processes: &[ChildProcess], dir: &Path) -> Result<bool> {
     for process in processes.iter().filter(|process| process.role == "querier") {
-        if identity(process, dir)?.is_some() {
+        if load_identity(process, dir)?.is_some() {
             return Ok(true);
         }
     }
@@ -28,26 +28,26 @@ pub(super) fn any_registered(processes: &[Process], dir: &Path) -> Result<bool> 
 }
 
 /// Loads a data node's stored identity, if it has registered.
-fn identity(process: &Process, dir: &Path) -> Result<Option<Identity>> {
-    Ok(Identity::load(&home(process, dir))?.filter(Identity::is_registered))
+fn load_identity(process: &ChildProcess, dir: &Path) -> Result<Option<NodeIdentity>> {
+    Ok(NodeIdentity::load(&identity_dir(process, dir))?.filter(NodeIdentity::is_registered))
 }
 
-fn home(process: &Process, dir: &Path) -> PathBuf {
-    plan::folder(dir, &process.name).join("querier")
+fn identity_dir(process: &ChildProcess, dir: &Path) -> PathBuf {
+    plan::process_dir(dir, &process.name).join("querier")
 }
 
 /// Registers the data nodes that have no ID yet, sequentially, and stores each node's ID in `processes`. The
 /// metadata group assigns shards soon after registration. The returned heartbeats run on behalf of the new
 /// nodes until they are ready, so that their shards are not reassigned.
-pub(super) async fn enlist(
-    cluster: &Cluster,
-    processes: &mut [Process],
+pub(super) async fn register_nodes(
+    cluster: &ClusterHandle,
+    processes: &mut [ChildProcess],
     dir: &Path,
-    limit: Duration,
-) -> Result<Vec<Heartbeat>> {
-    let mut beating = Vec::new();
+    timeout: Duration,
+) -> Result<Vec<HeartbeatHandle>> {
+    let mut heartbeats = Vec::new();
     for process in processes.iter_mut().filter(|process| process.role == "querier") {
-        let identity = match identity(process, dir)? {
+        let identity = match load_identity(process, dir)? {
             Some(identity) => identity,
             None => {
                 let address = NodeAddress {
@@ -57,16 +57,16 @@ pub(super) async fn enlist(
                     version: env!("CARGO_PKG_VERSION").to_owned(),
                     ..NodeAddress::default()
                 };
-                let registered = cluster.register(Some(&home(process, dir)), &address, limit).await;
-                let identity =
-                    registered.with_context(|| format!("metadata does not take {}", process.name))?;
-                beating.push(cluster.start_heartbeat(&identity, &address, Report::default)?);
+                let registered = cluster.register(Some(&identity_dir(process, dir)), &address, timeout).await;
+                let identity = registered
+                    .with_context(|| format!("cannot register {} with the metadata group", process.name))?;
+                heartbeats.push(cluster.start_heartbeat(&identity, &address, HeartbeatReport::default)?);
                 identity
             }
         };
         process.id = identity.node_id.0;
     }
-    Ok(beating)
+    Ok(heartbeats)
 }
 
 /// The drained data nodes, by process name.
@@ -74,22 +74,22 @@ pub(super) async fn enlist(
 pub(super) struct DrainedNodes {
     file: PathBuf,
     names: BTreeSet<String>,
-    asked: Option<Instant>,
+    last_refresh: Option<Instant>,
 }
 
 impl DrainedNodes {
     /// Loads the nodes that earlier runs recorded as drained.
     pub(super) fn load(dir: &Path) -> Result<Self> {
-        let file = dir.join(FILE);
+        let file = dir.join(DRAINED_NODES_FILE);
         let text = match std::fs::read_to_string(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            read => read.with_context(|| format!("cannot read {}", file.display()))?,
+            result => result.with_context(|| format!("cannot read {}", file.display()))?,
         };
-        Ok(Self { file, names: text.lines().map(str::to_owned).collect(), asked: None })
+        Ok(Self { file, names: text.lines().map(str::to_owned).collect(), last_refresh: None })
     }
 
     /// Returns whether `process` is a drained data node.
-    pub(super) fn contains(&self, process: &Process) -> bool {
+    pub(super) fn contains(&self, process: &ChildProcess) -> bool {
         self.names.contains(&process.name)
     }
 
@@ -97,28 +97,28 @@ impl DrainedNodes {
     /// fails, the previous state stays in effect.
     pub(super) async fn refresh(
         &mut self,
-        cluster: &Cluster,
-        processes: &[Process],
-        limit: Duration,
+        cluster: &ClusterHandle,
+        processes: &[ChildProcess],
+        timeout: Duration,
     ) -> Result<()> {
-        if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {
+        if self.last_refresh.is_some_and(|last_refresh| last_refresh.elapsed() < POLL_INTERVAL) {
             return Ok(());
         }
-        self.asked = Some(Instant::now());
-        match cluster.status(limit).await {
-            Ok(status) => self.learn(&status, processes),
+        self.last_refresh = Some(Instant::now());
+        match cluster.status(timeout).await {
+            Ok(status) => self.apply_status(&status, processes),
             Err(error) => {
-                tracing::debug!(%error, "metadata does not say which nodes are drained");
+                tracing::debug!(%error, "cannot fetch drained nodes from the metadata group");
                 Ok(())
             }
         }
     }
 
-    fn learn(&mut self, status: &MetadataStatusResponse, processes: &[Process]) -> Result<()> {
+    fn apply_status(&mut self, status: &MetadataStatusResponse, processes: &[ChildProcess]) -> Result<()> {
         let before = self.names.clone();
         let nodes = status.map.iter().flat_map(|map| &map.nodes);
         for node in nodes {
-            let is_node = |process: &&Process| process.role == "querier" && process.id == node.node;
+            let is_node = |process: &&ChildProcess| process.role == "querier" && process.id == node.node;
             let Some(process) = processes.iter().find(is_node) else { continue };
             let is_empty = status.drains.iter().any(|drain| drain.node == node.node && drain.remaining == 0);
             if node.draining && is_empty {

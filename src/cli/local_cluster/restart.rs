@@ -13,20 +13,20 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The restart schedule of one process.
 #[derive(Debug)]
-pub(super) struct Restart {
+pub(super) struct RestartBackoff {
     started: Instant,
     backoff: ExponentialBackoff,
     due: Option<Instant>,
 }
 
-impl Restart {
+impl RestartBackoff {
     /// Records the first start of the process.
     pub(super) fn new(now: Instant) -> Self {
         Self { started: now, backoff: BACKOFF.build(), due: None }
     }
 
     /// Records an exit and returns the delay until the restart.
-    pub(super) fn ended(&mut self, now: Instant) -> Duration {
+    pub(super) fn record_exit(&mut self, now: Instant) -> Duration {
         if now.duration_since(self.started) >= BACKOFF_RESET_AFTER {
             self.backoff = BACKOFF.build();
         }
@@ -36,7 +36,7 @@ impl Restart {
     }
 
     /// Returns whether a restart is due. If so, records the process as started at `now`.
-    pub(super) fn is_due(&mut self, now: Instant) -> bool {
+    pub(super) fn take_if_due(&mut self, now: Instant) -> bool {
         let due = self.due.is_some_and(|due| due <= now);
         if due {
             self.due = None;
@@ -51,18 +51,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wait_grows_until_the_process_has_run_for_a_while() {
+    fn backoff_grows_and_resets_after_stable_uptime() {
         let start = Instant::now();
-        let mut restart = Restart::new(start);
+        let mut restart = RestartBackoff::new(start);
         let mut waits = Vec::new();
         for second in 0..8 {
             let now = start + Duration::from_secs(second * 31);
-            waits.push(restart.ended(now).as_millis());
-            assert!(!restart.is_due(now));
-            assert!(restart.is_due(now + MAX_BACKOFF));
-            assert!(!restart.is_due(now + MAX_BACKOFF), "once");
+            waits.push(restart.record_exit(now).as_millis());
+            assert!(!restart.take_if_due(now));
+            assert!(restart.take_if_due(now + MAX_BACKOFF));
+            assert!(!restart.take_if_due(now + MAX_BACKOFF), "a restart is due only once");
         }
         assert_eq!(waits, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
-        assert_eq!(restart.ended(start + Duration::from_secs(600)), INITIAL_BACKOFF);
+        assert_eq!(restart.record_exit(start + Duration::from_secs(600)), INITIAL_BACKOFF);
     }
 }

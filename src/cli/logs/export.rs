@@ -5,88 +5,95 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 
-use super::Arguments;
-use super::follow::Failure;
-use super::lines::Exported;
-use crate::cli::client::Server;
+use super::LogsArguments;
+use super::follow::FetchError;
+use super::lines::ExportRecord;
+use crate::cli::client::ApiClient;
 
 /// Delay before resuming an interrupted export.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long to keep retrying without receiving a new line.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints all matching lines. Stops early if the reader closes stdout.
-pub(super) async fn all(arguments: &Arguments, server: &Server, query: &str) -> Result<()> {
-    let mut form = arguments.form(query);
+pub(super) async fn run(arguments: &LogsArguments, server: &ApiClient, query: &str) -> Result<()> {
+    let mut params = arguments.query_params(query);
     if arguments.allow_partial {
-        form.push(("partial_response", "allow".to_owned()));
+        params.push(("partial_response", "allow".to_owned()));
     }
     let mut cursor = arguments.cursor.clone();
-    let (mut last, mut moved) = (cursor.clone(), Instant::now());
+    let (mut last_cursor, mut last_progress) = (cursor.clone(), Instant::now());
     loop {
-        let error = match part(arguments, server, &form, &mut cursor).await {
+        let error = match stream_from_cursor(arguments, server, &params, &mut cursor).await {
             Ok(()) => return Ok(()),
-            Err(Failure::Lasting(error)) => return Err(error),
-            Err(Failure::Passing(error)) => error,
+            Err(FetchError::Permanent(error)) => return Err(error),
+            Err(FetchError::Transient(error)) => error,
         };
-        let has_moved = cursor != last;
+        let has_progressed = cursor != last_cursor;
         match &cursor {
-            Some(_) if has_moved => {
-                tracing::warn!("{error:#}; going on behind the last line");
-                (last, moved) = (cursor.clone(), Instant::now());
+            Some(_) if has_progressed => {
+                tracing::warn!("{error:#}; resuming after the last line");
+                (last_cursor, last_progress) = (cursor.clone(), Instant::now());
             }
-            Some(_) if moved.elapsed() < PATIENCE => {}
+            Some(_) if last_progress.elapsed() < RETRY_TIMEOUT => {}
             Some(cursor) => {
-                return Err(error.context(format!("not all lines have come; --cursor {cursor} goes on")));
+                return Err(
+                    error.context(format!("the export is incomplete; resume it with --cursor {cursor}"))
+                );
             }
             None => return Err(error),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Sends one export request and prints the lines after `cursor`, advancing the cursor with each line.
-async fn part(
-    arguments: &Arguments,
-    server: &Server,
-    form: &[(&'static str, String)],
+async fn stream_from_cursor(
+    arguments: &LogsArguments,
+    server: &ApiClient,
+    params: &[(&'static str, String)],
     cursor: &mut Option<String>,
-) -> Result<(), Failure> {
-    let form = form.iter().map(|(name, value)| (*name, value.as_str()));
-    let form: Vec<_> = form.chain(cursor.as_deref().map(|cursor| ("cursor", cursor))).collect();
-    let mut response = server.export(&form).await.map_err(Failure::Passing)?;
+) -> Result<(), FetchError> {
+    let params = params.iter().map(|(name, value)| (*name, value.as_str()));
+    let params: Vec<_> = params.chain(cursor.as_deref().map(|cursor| ("cursor", cursor))).collect();
+    let mut response = server.export_logs(&params).await.map_err(FetchError::Transient)?;
     let status = response.status();
     if !status.is_success() {
         let text = response.text().await.unwrap_or_default();
-        let read: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        let why = read["error"].as_str().unwrap_or(text.trim_end());
-        return Err(Failure::of(status, anyhow!("{why} ({status})")));
+        let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let message = json["error"].as_str().unwrap_or(text.trim_end());
+        return Err(FetchError::from_status(status, anyhow!("{message} ({status})")));
     }
-    let mut rest = Vec::new();
+    let mut buffer = Vec::new();
     loop {
-        let piece = response.chunk().await.context("the answer broke off").map_err(Failure::Passing)?;
-        let Some(piece) = piece else { return Err(Failure::Passing(anyhow!("the answer broke off"))) };
-        rest.extend_from_slice(&piece);
-        let Some(end) = rest.iter().rposition(|byte| *byte == b'\n') else { continue };
-        let behind = rest.split_off(end + 1);
-        let (mut lines, mut last) = (Vec::new(), None);
-        for text in rest.split(|byte| *byte == b'\n').filter(|text| !text.is_empty()) {
-            let object = serde_json::from_slice(text).context("the answer has no lines");
-            let mut object: Exported = object.map_err(Failure::Lasting)?;
-            if object.is_line() {
-                *cursor = object.cursor.take();
-                lines.push(object.line().map_err(Failure::Lasting)?);
+        let chunk =
+            response.chunk().await.context("the response was truncated").map_err(FetchError::Transient)?;
+        let Some(chunk) = chunk else {
+            return Err(FetchError::Transient(anyhow!("the response was truncated")));
+        };
+        buffer.extend_from_slice(&chunk);
+        let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') else { continue };
+        let incomplete_line = buffer.split_off(end + 1);
+        let (mut lines, mut trailer) = (Vec::new(), None);
+        for text in buffer.split(|byte| *byte == b'\n').filter(|text| !text.is_empty()) {
+            let record = serde_json::from_slice(text).context("cannot parse the export response");
+            let mut record: ExportRecord = record.map_err(FetchError::Permanent)?;
+            if record.is_line() {
+                *cursor = record.cursor.take();
+                lines.push(record.into_line().map_err(FetchError::Permanent)?);
             } else {
-                last = Some(object);
+                trailer = Some(record);
             }
         }
-        rest = behind;
-        if !arguments.show(&lines).map_err(Failure::Lasting)? {
+        buffer = incomplete_line;
+        if !arguments.print_lines(&lines).map_err(FetchError::Permanent)? {
             return Ok(());
         }
-        match last {
-            Some(Exported { error: Some(error), .. }) => return Err(Failure::Passing(anyhow!(error))),
-            Some(Exported { warning, .. }) => {
+        match trailer {
+            Some(ExportRecord { error: Some(error), .. }) => {
+                return Err(FetchError::Transient(anyhow!(error)));
+            }
+            Some(ExportRecord { warning, .. }) => {
                 warning.iter().for_each(|warning| tracing::warn!("{warning}"));
                 return Ok(());
             }

@@ -9,152 +9,170 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 
 use super::dedup::LineDeduplicator;
-use super::lines::{self, Line};
-use crate::cli::client::{HttpResponse, Server};
+use super::lines::{self, LogLine};
+use crate::cli::client::{ApiClient, HttpResponse};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Lines that arrive later than this after their timestamp may not be printed.
-const LATE: Duration = Duration::from_secs(15);
+const MAX_LATENESS: Duration = Duration::from_secs(15);
 /// Lines per request, which is Loki's default limit. The page grows if a single timestamp has more lines.
-const PAGE: usize = 5_000;
+const PAGE_SIZE: usize = 5_000;
 /// The maximum number of lines that Tricord returns for one query.
-const MAX_PAGE: usize = 50_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_PAGE_SIZE: usize = 50_000;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A failed request for log lines.
-pub(super) enum Failure {
+pub(super) enum FetchError {
     /// A retry may succeed.
-    Passing(anyhow::Error),
+    Transient(anyhow::Error),
     /// A retry cannot succeed.
-    Lasting(anyhow::Error),
+    Permanent(anyhow::Error),
 }
 
-impl Failure {
+impl FetchError {
     /// Classifies an error response: 5xx and 429 are transient.
-    pub(super) fn of(status: reqwest::StatusCode, why: anyhow::Error) -> Self {
+    pub(super) fn from_status(status: reqwest::StatusCode, error: anyhow::Error) -> Self {
         match status.is_server_error() || status.as_u16() == 429 {
-            true => Self::Passing(why),
-            false => Self::Lasting(why),
+            true => Self::Transient(error),
+            false => Self::Permanent(error),
         }
     }
 }
 
 /// Polls a query and yields each matching line once.
-pub(super) struct Follow<'a> {
-    server: &'a Server,
+pub(super) struct LogFollower<'a> {
+    server: &'a ApiClient,
     query: &'a str,
     /// The start of the next poll. Older lines are assumed to have arrived.
-    from_ns: i64,
-    seen: LineDeduplicator,
+    watermark_ns: i64,
+    deduplicator: LineDeduplicator,
     /// Whether no warning has been logged since the last complete poll.
-    is_well: bool,
+    is_healthy: bool,
 }
 
-impl<'a> Follow<'a> {
+impl<'a> LogFollower<'a> {
     /// Creates a follower that starts [`MAX_LATENESS`] before the server time in `response`.
-    pub(super) fn after(answer: &HttpResponse, server: &'a Server, query: &'a str) -> Self {
-        Self { server, query, from_ns: late_ns(answer), seen: LineDeduplicator::default(), is_well: true }
+    pub(super) fn new(response: &HttpResponse, server: &'a ApiClient, query: &'a str) -> Self {
+        Self {
+            server,
+            query,
+            watermark_ns: watermark_from_response(response),
+            deduplicator: LineDeduplicator::default(),
+            is_healthy: true,
+        }
     }
 
     /// Returns the timestamp at which the next poll starts.
     pub(super) fn start_ns(&self) -> i64 {
-        self.from_ns
+        self.watermark_ns
     }
 
     /// Polls once and returns the lines that already exist.
-    pub(super) async fn present(&mut self) -> Result<Vec<Line>> {
-        let mut present = Vec::new();
-        let mut take = |lines| {
-            present.extend(lines);
+    pub(super) async fn fetch_existing(&mut self) -> Result<Vec<LogLine>> {
+        let mut existing = Vec::new();
+        let mut collect = |lines| {
+            existing.extend(lines);
             Ok(true)
         };
-        match self.round(&mut take).await {
-            Ok(_) => Ok(present),
-            Err(Failure::Passing(error) | Failure::Lasting(error)) => Err(error),
+        match self.poll(&mut collect).await {
+            Ok(_) => Ok(existing),
+            Err(FetchError::Transient(error) | FetchError::Permanent(error)) => Err(error),
         }
     }
 
     /// Passes new lines to `print` until it returns false.
-    pub(super) async fn run(mut self, mut show: impl FnMut(Vec<Line>) -> Result<bool>) -> Result<()> {
+    pub(super) async fn run(mut self, mut print: impl FnMut(Vec<LogLine>) -> Result<bool>) -> Result<()> {
         loop {
-            let began = Instant::now();
-            match self.round(&mut show).await {
+            let started = Instant::now();
+            match self.poll(&mut print).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(Failure::Lasting(error)) => return Err(error),
-                Err(Failure::Passing(error)) => self.complain(&format!("{error:#}; asking again")),
+                Err(FetchError::Permanent(error)) => return Err(error),
+                Err(FetchError::Transient(error)) => self.warn_once(&format!("{error:#}; retrying")),
             }
             // Poll a slow server less often, so that it is busy at most half of the time.
-            tokio::time::sleep(PAUSE.max(began.elapsed())).await;
+            tokio::time::sleep(MIN_POLL_INTERVAL.max(started.elapsed())).await;
         }
     }
 
     /// Logs a warning once per outage instead of on every poll.
-    fn complain(&mut self, why: &str) {
-        if std::mem::take(&mut self.is_well) {
-            tracing::warn!("{why}");
+    fn warn_once(&mut self, message: &str) {
+        if std::mem::take(&mut self.is_healthy) {
+            tracing::warn!("{message}");
         }
     }
 
     /// Fetches all pages from the watermark onward and passes new lines to `print`. Advances the watermark
     /// unless a response was partial. Returns false if `print` does.
-    async fn round(&mut self, show: &mut impl FnMut(Vec<Line>) -> Result<bool>) -> Result<bool, Failure> {
-        let (mut start_ns, mut page, mut lacks) = (self.from_ns, PAGE, String::new());
-        let mut next_ns = None;
+    async fn poll(
+        &mut self,
+        print: &mut impl FnMut(Vec<LogLine>) -> Result<bool>,
+    ) -> Result<bool, FetchError> {
+        let (mut start_ns, mut page_size, mut missing_data) = (self.watermark_ns, PAGE_SIZE, String::new());
+        let mut next_watermark_ns = None;
         loop {
-            let answer = self.ask(start_ns, page).await?;
+            let response = self.fetch_page(start_ns, page_size).await?;
             // Derive the next watermark from the first page, because lines can arrive in its range while
             // later pages are read.
-            next_ns = next_ns.or_else(|| Some(late_ns(&answer)));
-            lacks = if lacks.is_empty() { answer.lacks } else { lacks };
-            let lines = lines::read(&answer.body, true).map_err(Failure::Lasting)?;
+            next_watermark_ns = next_watermark_ns.or_else(|| Some(watermark_from_response(&response)));
+            missing_data = if missing_data.is_empty() { response.missing_data } else { missing_data };
+            let lines = lines::parse_response(&response.body, true).map_err(FetchError::Permanent)?;
             let (count, last_ns) = (lines.len(), lines.last().map(|line| line.time_ns));
-            let fresh = self.seen.fresh(lines);
-            if !fresh.is_empty() && !show(fresh).map_err(Failure::Lasting)? {
+            let new_lines = self.deduplicator.retain_new(lines);
+            if !new_lines.is_empty() && !print(new_lines).map_err(FetchError::Permanent)? {
                 return Ok(false);
             }
             match last_ns {
-                Some(last_ns) if count >= page && last_ns > start_ns => (start_ns, page) = (last_ns, PAGE),
+                Some(last_ns) if count >= page_size && last_ns > start_ns => {
+                    (start_ns, page_size) = (last_ns, PAGE_SIZE)
+                }
                 // The whole page has one timestamp, so the same request would return it again. Use a larger
                 // page.
-                Some(_) if count >= page && page < MAX_PAGE => page = (page * 2).min(MAX_PAGE),
-                Some(last_ns) if count >= page => (start_ns, page) = (last_ns + 1, PAGE),
+                Some(_) if count >= page_size && page_size < MAX_PAGE_SIZE => {
+                    page_size = (page_size * 2).min(MAX_PAGE_SIZE)
+                }
+                Some(last_ns) if count >= page_size => (start_ns, page_size) = (last_ns + 1, PAGE_SIZE),
                 _ => break,
             }
         }
-        if lacks.is_empty() {
-            self.from_ns = self.from_ns.max(next_ns.unwrap_or_default());
-            self.seen.forget_before(self.from_ns);
-            self.is_well = true;
+        if missing_data.is_empty() {
+            self.watermark_ns = self.watermark_ns.max(next_watermark_ns.unwrap_or_default());
+            self.deduplicator.evict_before(self.watermark_ns);
+            self.is_healthy = true;
         } else {
-            self.complain(&format!("{lacks} cannot be read now; lines that are there come later"));
+            self.warn_once(&format!(
+                "cannot read {missing_data}; affected lines will be printed after recovery"
+            ));
         }
         Ok(true)
     }
 
-    async fn ask(&self, start_ns: i64, page: usize) -> Result<HttpResponse, Failure> {
-        let (start, limit) = (start_ns.to_string(), page.to_string());
-        let form = [("query", self.query), ("start", &start), ("limit", &limit), ("direction", "forward")];
-        let asking = tokio::time::timeout(PATIENCE, self.server.loki("query_range", &form, &lines::HEADERS));
-        let answer = asking.await.context("no answer in time").flatten().map_err(Failure::Passing)?;
-        match answer.status {
-            status if status.is_success() => Ok(answer),
-            status => Err(Failure::of(status, refusal(&answer))),
+    async fn fetch_page(&self, start_ns: i64, page_size: usize) -> Result<HttpResponse, FetchError> {
+        let (start, limit) = (start_ns.to_string(), page_size.to_string());
+        let params = [("query", self.query), ("start", &start), ("limit", &limit), ("direction", "forward")];
+        let request = tokio::time::timeout(
+            REQUEST_TIMEOUT,
+            self.server.post_loki("query_range", &params, &lines::REQUEST_HEADERS),
+        );
+        let response = request.await.context("request timed out").flatten().map_err(FetchError::Transient)?;
+        match response.status {
+            status if status.is_success() => Ok(response),
+            status => Err(FetchError::from_status(status, response_error(&response))),
         }
     }
 }
 
 /// Returns the oldest timestamp that a line can still arrive with after `response`. Uses the server's clock,
 /// because the local clock may differ.
-fn late_ns(answer: &HttpResponse) -> i64 {
-    let now = answer.date.unwrap_or_else(jiff::Timestamp::now);
-    i64::try_from(now.as_nanosecond() - LATE.as_nanos() as i128).unwrap_or_default()
+fn watermark_from_response(response: &HttpResponse) -> i64 {
+    let now = response.date.unwrap_or_else(jiff::Timestamp::now);
+    i64::try_from(now.as_nanosecond() - MAX_LATENESS.as_nanos() as i128).unwrap_or_default()
 }
 
 /// Converts an error response to an error with the server's message.
-pub(super) fn refusal(answer: &HttpResponse) -> anyhow::Error {
-    match answer.body.trim_end() {
-        "" => anyhow!("{} answered {}", answer.url, answer.status),
+pub(super) fn response_error(response: &HttpResponse) -> anyhow::Error {
+    match response.body.trim_end() {
+        "" => anyhow!("{} responded with {}", response.url, response.status),
         text => anyhow!("{text}"),
     }
 }

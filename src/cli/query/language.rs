@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 /// A query language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Language {
+pub(super) enum QueryLanguage {
     /// Metrics
     Promql,
     /// Logs
@@ -13,20 +13,20 @@ pub(super) enum Language {
     Traceql,
 }
 
-impl Language {
+impl QueryLanguage {
     /// Guesses the language. A query that is valid in both PromQL and LogQL is PromQL.
-    pub(super) fn of(query: &str) -> Self {
-        match tricord_rules::Language::guess(query) {
-            tricord_rules::Language::PromQl => Self::Promql,
-            tricord_rules::Language::LogQl => Self::Logql,
-            tricord_rules::Language::TraceQl => Self::Traceql,
+    pub(super) fn detect(query: &str) -> Self {
+        match tricord_rules::QueryLanguage::guess(query) {
+            tricord_rules::QueryLanguage::PromQl => Self::Promql,
+            tricord_rules::QueryLanguage::LogQl => Self::Logql,
+            tricord_rules::QueryLanguage::TraceQl => Self::Traceql,
         }
     }
 }
 
 /// Returns whether a LogQL query is a log query and not a metric query, that is, its selector is not inside a
 /// function call.
-pub(super) fn wants_lines(query: &str) -> bool {
+pub(super) fn is_log_query(query: &str) -> bool {
     tricord_rules::starts_with_selector(query)
 }
 
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_certain_is_logql() {
+    fn detects_logql_only_if_unambiguous() {
         for query in [
             r#"{app="x"} |= "error""#,
             r#"{app="x"} != "error""#,
@@ -47,7 +47,7 @@ mod tests {
             // Invalid, but recognizable as LogQL, whose parser should report the error.
             r#"{app="x"} |= error"#,
         ] {
-            assert_eq!(Language::of(query), Language::Logql, "{query}");
+            assert_eq!(QueryLanguage::detect(query), QueryLanguage::Logql, "{query}");
         }
         for query in [
             r#"{app="x"}"#,
@@ -60,12 +60,12 @@ mod tests {
             "up{a=\"unfinished",
             "",
         ] {
-            assert_eq!(Language::of(query), Language::Promql, "{query}");
+            assert_eq!(QueryLanguage::detect(query), QueryLanguage::Promql, "{query}");
         }
     }
 
     #[test]
-    fn what_is_neither_a_selector_nor_a_pipeline_of_lines_is_traceql() {
+    fn detects_traceql() {
         for query in [
             "{}",
             "{ status = error }",
@@ -78,16 +78,16 @@ mod tests {
             r#"{ resource.service.name = }"#,
             r#"{ .a = 1 | rate()"#,
         ] {
-            assert_eq!(Language::of(query), Language::Traceql, "{query}");
+            assert_eq!(QueryLanguage::detect(query), QueryLanguage::Traceql, "{query}");
         }
         // These are also valid PromQL selectors.
         for query in [r#"{name="x"}"#, r#"{name=~"x|y"}"#] {
-            assert_eq!(Language::of(query), Language::Promql, "{query}");
+            assert_eq!(QueryLanguage::detect(query), QueryLanguage::Promql, "{query}");
         }
     }
 
     #[test]
-    fn lines_are_told_from_numbers() {
+    fn distinguishes_log_queries_from_metric_queries() {
         for (query, expected) in [
             (r#" {a="b"} |= "c""#, true),
             (r#"({a="b"} | json)"#, true),
@@ -96,7 +96,7 @@ mod tests {
             (r#"(sum(rate({a="b"} | json [5m])))"#, false),
             ("1 + 1", false),
         ] {
-            assert_eq!(wants_lines(query), expected, "{query}");
+            assert_eq!(is_log_query(query), expected, "{query}");
         }
     }
 }

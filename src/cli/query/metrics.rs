@@ -9,16 +9,19 @@ use crate::cli::table;
 pub(super) fn render(data: &Value) -> Result<String> {
     let result = &data["result"];
     match data["resultType"].as_str() {
-        Some("scalar" | "string") => Ok(format!("{}\n", value(result))),
+        Some("scalar" | "string") => Ok(format!("{}\n", format_value(result))),
         Some("vector") => {
             let rows = result.as_array().into_iter().flatten().map(|sample| {
-                let point =
-                    if sample["histogram"].is_null() { value(&sample["value"]) } else { histogram(sample) };
-                vec![series(&sample["metric"]), point]
+                let point = if sample["histogram"].is_null() {
+                    format_value(&sample["value"])
+                } else {
+                    format_histogram(sample)
+                };
+                vec![format_series(&sample["metric"]), point]
             });
             let rows = rows.collect::<Vec<_>>();
             Ok(if rows.is_empty() {
-                "nothing\n".to_owned()
+                "no results\n".to_owned()
             } else {
                 table::render(&["series", "value"], &rows)
             })
@@ -27,26 +30,30 @@ pub(super) fn render(data: &Value) -> Result<String> {
             let mut rows = Vec::new();
             for stream in result.as_array().into_iter().flatten() {
                 for point in stream["values"].as_array().into_iter().flatten() {
-                    rows.push(vec![series(&stream["metric"]), point[0].to_string(), value(point)]);
+                    rows.push(vec![
+                        format_series(&stream["metric"]),
+                        point[0].to_string(),
+                        format_value(point),
+                    ]);
                 }
             }
             Ok(table::render(&["series", "time", "value"], &rows))
         }
-        other => bail!("an answer of the unknown kind {other:?}"),
+        other => bail!("the response has the unknown result type {other:?}"),
     }
 }
 
-fn value(point: &Value) -> String {
+fn format_value(point: &Value) -> String {
     point[1].as_str().unwrap_or("?").to_owned()
 }
 
-fn histogram(sample: &Value) -> String {
-    let of = |name: &str| sample["histogram"][1][name].as_str().unwrap_or("?").to_owned();
-    format!("histogram count {} sum {}", of("count"), of("sum"))
+fn format_histogram(sample: &Value) -> String {
+    let field = |name: &str| sample["histogram"][1][name].as_str().unwrap_or("?").to_owned();
+    format!("histogram count {} sum {}", field("count"), field("sum"))
 }
 
 /// Formats a series as `name{label="value"}`.
-fn series(metric: &Value) -> String {
+fn format_series(metric: &Value) -> String {
     let Some(labels) = metric.as_object() else { return "{}".to_owned() };
     let name = labels.get("__name__").and_then(Value::as_str).unwrap_or_default();
     let others = labels.iter().filter(|(label, _)| *label != "__name__");

@@ -20,15 +20,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use tricord_model::{HumanDuration, moment};
-use tricord_rules::{Schedule, Settings};
+use tricord_model::{HumanDuration, format_timestamp};
+use tricord_rules::{EvaluationSettings, GroupSchedule};
 use tricord_runtime::{Shutdown, now_ms};
 
 use self::evaluate::GroupPlan;
 use self::files::SelectedGroup;
 use self::order::RuleBatch;
-use self::progress::Progress;
-use self::remote::Remote;
+use self::progress::BackfillProgress;
+use self::remote::BackfillClient;
 use self::server_info::ServerGroup;
 use crate::cli::client::ClientOptions;
 use crate::cli::{self, query, stderr, table};
@@ -37,11 +37,11 @@ use crate::config::CliOverrides;
 /// The evaluation interval if neither the group, `--eval-interval` nor the server specifies one.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// Maximum number of group names in a message.
-const MAX_NAMES: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 
 const HELP: &str = "\
-Rounds lie where the server has them, and what is there already stays: running it again does no harm.
-Ends with 1 where something failed.
+Evaluation timestamps match the server's schedule and existing samples are kept, so it is safe to run the command again.
+The exit code is 1 if any evaluation or write failed.
 
 Examples:
   tricord rules backfill --start 2026-12-01T00:00:00Z rules/*.yaml
@@ -51,7 +51,7 @@ Examples:
 /// Evaluates recording rules over a past time range and writes the results
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(super) struct Arguments {
+pub(super) struct BackfillArguments {
     /// Rule files
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -73,7 +73,7 @@ pub(super) struct Arguments {
     #[arg(long = "group", value_name = "REGEX")]
     groups: Vec<String>,
     /// Evaluation interval for groups that do not set one [default: the server's interval]
-    #[arg(long, value_name = "DURATION", value_parser = cli::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = cli::parse_duration)]
     eval_interval: Option<Duration>,
     /// File path or namespace of the groups on the server, needed if the group names are ambiguous
     #[arg(long)]
@@ -85,7 +85,7 @@ pub(super) struct Arguments {
 
 /// The time range to backfill, and the time at which the command started.
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct BackfillRange {
     start_ms: i64,
     end_ms: i64,
     now_ms: i64,
@@ -93,175 +93,199 @@ struct Span {
 
 /// Runs the command.
 pub(super) async fn run(
-    arguments: &Arguments,
+    arguments: &BackfillArguments,
     overrides: &CliOverrides,
     shutdown: Shutdown,
 ) -> Result<ExitCode> {
-    let is_group = files::is_named("--group", &arguments.groups)?;
-    let is_rule = files::is_named("--rule", &arguments.rules)?;
-    let (chosen, alerting) = files::choose(&arguments.files, is_group, is_rule)?;
-    let mut span = arguments.span(now_ms())?;
-    let server = arguments.client.server(overrides)?;
+    let group_filter = files::name_filter("--group", &arguments.groups)?;
+    let rule_filter = files::name_filter("--rule", &arguments.rules)?;
+    let (selected, skipped_alerts) = files::select_groups(&arguments.files, group_filter, rule_filter)?;
+    let mut range = arguments.time_range(now_ms())?;
+    let server = arguments.client.api_client(overrides)?;
     let writer = match &arguments.write_url {
-        Some(url) => arguments.client.other(url).context("--write-url")?,
+        Some(url) => arguments.client.api_client_for_url(url).context("--write-url")?,
         None => server.clone(),
     };
-    let keep_ms = server_info::retention_ms(&server).await?;
-    let known = server_info::groups(&server).await?;
-    if alerting > 0 {
-        note(&format!(
-            "left out: {}, as alerts have no past to write",
-            table::many(alerting, "alerting rule")
+    let retention_ms = server_info::fetch_retention_ms(&server).await?;
+    let server_groups = server_info::fetch_groups(&server).await?;
+    if skipped_alerts > 0 {
+        print_message(&format!(
+            "skipping {}: alerts cannot be backfilled",
+            table::format_count(skipped_alerts, "alerting rule")
         ));
     }
-    if let Some(keep_ms) = keep_ms.filter(|keep_ms| span.start_ms < span.now_ms.saturating_sub(*keep_ms)) {
-        span.start_ms = span.now_ms.saturating_sub(keep_ms);
-        let start = moment(span.start_ms);
-        ensure!(span.start_ms < span.end_ms, "all of that is past the retention, which begins at {start}");
-        note(&format!("--start is past the retention: it begins at {start}"));
+    if let Some(retention_ms) =
+        retention_ms.filter(|retention_ms| range.start_ms < range.now_ms.saturating_sub(*retention_ms))
+    {
+        range.start_ms = range.now_ms.saturating_sub(retention_ms);
+        let start = format_timestamp(range.start_ms);
+        ensure!(
+            range.start_ms < range.end_ms,
+            "the entire time range is outside the retention period, which starts at {start}"
+        );
+        print_message(&format!("--start is outside the retention period; starting at {start} instead"));
     }
-    let planned = arguments.plan(chosen, &known, span)?;
-    let rounds: u64 = planned.iter().map(GroupPlan::rounds).sum();
+    let plans = arguments.plan_groups(selected, &server_groups, range)?;
+    let evaluations: u64 = plans.iter().map(GroupPlan::evaluation_count).sum();
     if arguments.dry_run {
-        table::print(&shown(&planned))?;
+        table::print(&render_plans(&plans))?;
         return Ok(ExitCode::SUCCESS);
     }
-    ensure!(rounds > 0, "no round lies between --start and --end");
-    remote::check_writes(&writer).await?;
+    ensure!(evaluations > 0, "no evaluation is scheduled between --start and --end");
+    remote::check_write_access(&writer).await?;
 
-    let progress = Progress::new(rounds, planned.iter().map(GroupPlan::work).sum());
+    let progress = BackfillProgress::new(evaluations, plans.iter().map(GroupPlan::total_cost).sum());
     let work = async {
         let mut failures = Vec::new();
-        for planned in &planned {
-            let reader = match planned.group.source_tenants.as_slice() {
+        for plan in &plans {
+            let reader = match plan.group.source_tenants.as_slice() {
                 [] => server.clone(),
-                tenants => server.of_tenant(tenants.join("|")),
+                tenants => server.with_tenant(tenants.join("|")),
             };
-            let (own, writer) = (server.clone(), writer.clone());
-            let remote = Remote { reader, own, writer, progress: &progress };
-            let written = evaluate::write(planned, &remote, keep_ms).await;
-            failures.extend(written.with_context(|| format!("group {}", planned.group.name))?);
+            let (tenant_reader, writer) = (server.clone(), writer.clone());
+            let remote = BackfillClient { reader, tenant_reader, writer, progress: &progress };
+            let result = evaluate::backfill_group(plan, &remote, retention_ms).await;
+            failures.extend(result.with_context(|| format!("group {}", plan.group.name))?);
         }
         anyhow::Ok(failures)
     };
-    let Some(failures) = progress.watch(&shutdown, work).await else {
-        bail!("stopped; what is written stays, and the same command can be given again");
+    let Some(failures) = progress.report_during(&shutdown, work).await else {
+        bail!("interrupted; the samples written so far are kept, and it is safe to run the command again");
     };
     let failures = failures.map_err(|error| {
-        anyhow!("{error:#}; what is written stays, and the same command can be given again")
+        anyhow!("{error:#}; the samples written so far are kept, and it is safe to run the command again")
     })?;
-    failures.iter().for_each(|failure| note(failure));
-    let (rounds, samples) = (table::many(rounds, "round"), table::many(progress.samples(), "sample"));
-    table::print(&format!("{rounds} evaluated, {samples} written\n"))?;
+    failures.iter().for_each(|failure| print_message(failure));
+    let (evaluations, samples) =
+        (table::format_count(evaluations, "evaluation"), table::format_count(progress.samples(), "sample"));
+    table::print(&format!("{evaluations} completed, {samples} written\n"))?;
     Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn note(text: &str) {
+fn print_message(text: &str) {
     stderr::print(&format!("tricord: {text}\n"));
 }
 
-impl Arguments {
-    fn span(&self, now_ms: i64) -> Result<Span> {
-        let time = |text: &str| query::time(text).map(jiff::Timestamp::as_millisecond);
+impl BackfillArguments {
+    fn time_range(&self, now_ms: i64) -> Result<BackfillRange> {
+        let time = |text: &str| query::parse_time(text).map(jiff::Timestamp::as_millisecond);
         let start_ms = time(&self.start).context("--start")?;
         let end_ms = self.end.as_deref().map(time).transpose().context("--end")?.unwrap_or(now_ms);
-        ensure!(start_ms < now_ms, "--start lies in the future: rules are evaluated there by themselves");
-        ensure!(start_ms < end_ms, "--end is not later than --start");
-        Ok(Span { start_ms, end_ms, now_ms })
+        ensure!(start_ms < now_ms, "--start is in the future; only the past can be backfilled");
+        ensure!(start_ms < end_ms, "--end must be later than --start");
+        Ok(BackfillRange { start_ms, end_ms, now_ms })
     }
 
     /// Plans the evaluations of all groups and returns the plans in execution order.
-    fn plan(&self, chosen: Vec<SelectedGroup>, known: &[ServerGroup], span: Span) -> Result<Vec<GroupPlan>> {
-        let rules: Vec<_> = chosen.iter().map(|chosen| (&chosen.group, chosen.rules.as_slice())).collect();
-        let order = order::order(&rules);
-        for group in order.iter().filter(|part| part.in_circle).filter_map(|part| chosen.get(part.group)) {
+    fn plan_groups(
+        &self,
+        selected: Vec<SelectedGroup>,
+        server_groups: &[ServerGroup],
+        range: BackfillRange,
+    ) -> Result<Vec<GroupPlan>> {
+        let rules: Vec<_> =
+            selected.iter().map(|selected| (&selected.group, selected.rules.as_slice())).collect();
+        let order = order::order_batches(&rules);
+        for group in order.iter().filter(|batch| batch.in_cycle).filter_map(|batch| selected.get(batch.group))
+        {
             let name = &group.group.name;
-            note(&format!("group {name} and others read each other: it reads what they have written so far"));
-        }
-        let (mut planned, mut unknown) = (Vec::new(), BTreeMap::new());
-        for chosen in chosen {
-            planned.push(self.rounds(chosen, known, span, &mut unknown)?);
-        }
-        for (namespace, names) in &unknown {
-            note(&format!(
-                "the server does not evaluate {} of {namespace} yet ({}): where it gets them under another path, their \
-                 rounds lie beside these",
-                table::many(names.len() as u64, "group"),
-                few(names)
+            print_message(&format!(
+                "group {name} has a cyclic dependency on other groups; it will see only the results \
+                 that they have written so far"
             ));
         }
-        let part =
-            |part: RuleBatch| Some(GroupPlan { rules: part.rules, ..planned.get(part.group)?.clone() });
-        Ok(order.into_iter().filter_map(part).collect())
+        let (mut plans, mut unknown) = (Vec::new(), BTreeMap::new());
+        for selected in selected {
+            plans.push(self.plan_group(selected, server_groups, range, &mut unknown)?);
+        }
+        for (namespace, names) in &unknown {
+            print_message(&format!(
+                "the server does not evaluate {} of {namespace} yet ({}); if it later loads them from \
+                 another path, its evaluation timestamps will differ from the backfilled ones",
+                table::format_count(names.len() as u64, "group"),
+                abbreviate_list(names)
+            ));
+        }
+        let plan_batch =
+            |batch: RuleBatch| Some(GroupPlan { rules: batch.rules, ..plans.get(batch.group)?.clone() });
+        Ok(order.into_iter().filter_map(plan_batch).collect())
     }
 
     /// Plans a group's evaluations at the timestamps that the server uses for it. If the server does not have
     /// the group, adds it to `unknown` under its namespace.
-    fn rounds(
+    fn plan_group(
         &self,
-        chosen: SelectedGroup,
-        known: &[ServerGroup],
-        span: Span,
+        selected: SelectedGroup,
+        server_groups: &[ServerGroup],
+        range: BackfillRange,
         unknown: &mut BTreeMap<String, Vec<String>>,
     ) -> Result<GroupPlan> {
-        let SelectedGroup { path, group, rules } = chosen;
-        let found = server_info::find(known, &path, &group.name, self.namespace.as_deref())?;
-        let given_ms = self.eval_interval.and_then(|interval| i64::try_from(interval.as_millis()).ok());
-        let interval_ms = group.interval_ms.or(given_ms).or(found.map(ServerGroup::interval_ms));
+        let SelectedGroup { path, group, rules } = selected;
+        let server_group =
+            server_info::find_group(server_groups, &path, &group.name, self.namespace.as_deref())?;
+        let flag_interval_ms =
+            self.eval_interval.and_then(|interval| i64::try_from(interval.as_millis()).ok());
+        let interval_ms =
+            group.interval_ms.or(flag_interval_ms).or(server_group.map(ServerGroup::interval_ms));
         let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS).max(1);
-        let phase_ms =
-            found.filter(|found| found.interval_ms() == interval_ms).and_then(ServerGroup::phase_ms);
+        let phase_ms = server_group
+            .filter(|server_group| server_group.interval_ms() == interval_ms)
+            .and_then(ServerGroup::phase_ms);
         let schedule = match phase_ms {
-            Some(phase_ms) => Schedule::at_phase(interval_ms, phase_ms),
+            Some(phase_ms) => GroupSchedule::with_phase(interval_ms, phase_ms),
             None => {
-                let namespace = found.map(|found| found.file.as_str()).or(self.namespace.as_deref());
+                let namespace =
+                    server_group.map(|server_group| server_group.file.as_str()).or(self.namespace.as_deref());
                 let (namespace, name) = (namespace.unwrap_or(&path), &group.name);
-                match found {
-                    Some(found) if found.interval_ms() != interval_ms => note(&format!(
-                        "the server evaluates group {name} at another interval: its rounds lie beside these"
-                    )),
+                match server_group {
+                    Some(server_group) if server_group.interval_ms() != interval_ms => {
+                        print_message(&format!(
+                            "the server evaluates group {name} at a different interval; its evaluation \
+                         timestamps will differ from the backfilled ones"
+                        ))
+                    }
                     Some(_) => {}
                     None => unknown.entry(namespace.to_owned()).or_default().push(name.clone()),
                 }
                 let tenant = self.client.tenant().map(str::to_owned);
                 let tenant = tenant.unwrap_or_else(|| tricord_model::Tenant::default().to_string());
-                Schedule::new(&tenant, namespace, &group, interval_ms)
+                GroupSchedule::new(&tenant, namespace, &group, interval_ms)
             }
         };
-        let query_offset_ms = found.map_or(0, ServerGroup::query_offset_ms);
-        let settings = Settings { interval_ms, query_offset_ms, ..Settings::default() };
+        let query_offset_ms = server_group.map_or(0, ServerGroup::query_offset_ms);
+        let settings = EvaluationSettings { interval_ms, query_offset_ms, ..EvaluationSettings::default() };
         // The range applies to sample timestamps, which precede the evaluation times by the query offset.
         let offset_ms = group.query_offset_ms.unwrap_or(query_offset_ms);
-        let first_ms = schedule.at_or_after(span.start_ms.saturating_add(offset_ms));
-        let last_ms = schedule.at_or_before(span.end_ms.saturating_add(offset_ms).min(span.now_ms));
+        let first_ms = schedule.at_or_after(range.start_ms.saturating_add(offset_ms));
+        let last_ms = schedule.at_or_before(range.end_ms.saturating_add(offset_ms).min(range.now_ms));
         let (group, settings) = (Arc::new(group), Arc::new(settings));
         Ok(GroupPlan { path, group, rules, settings, schedule, first_ms, last_ms })
     }
 }
 
 /// Joins the first [`MAX_LISTED_NAMES`] names and appends the number of remaining names.
-fn few(names: &[String]) -> String {
-    let shown = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(MAX_NAMES) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
+fn abbreviate_list(names: &[String]) -> String {
+    let listed = names.iter().take(MAX_LISTED_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED_NAMES) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
     }
 }
 
 /// Renders the planned evaluations as a table.
-fn shown(planned: &[GroupPlan]) -> String {
-    let row = |planned: &GroupPlan| {
-        let interval_ms = planned.schedule.interval_ms().unsigned_abs();
+fn render_plans(plans: &[GroupPlan]) -> String {
+    let row = |plan: &GroupPlan| {
+        let interval_ms = plan.schedule.interval_ms().unsigned_abs();
         vec![
-            planned.path.clone(),
-            planned.group.name.clone(),
-            planned.rules.len().to_string(),
-            planned.rounds().to_string(),
+            plan.path.clone(),
+            plan.group.name.clone(),
+            plan.rules.len().to_string(),
+            plan.evaluation_count().to_string(),
             HumanDuration::from_millis(interval_ms).to_string(),
-            moment(planned.first_ms),
-            moment(planned.last_ms),
+            format_timestamp(plan.first_ms),
+            format_timestamp(plan.last_ms),
         ]
     };
-    let heads = ["file", "group", "rules", "rounds", "every", "first", "last"];
-    table::render(&heads, &planned.iter().map(row).collect::<Vec<_>>())
+    let headers = ["file", "group", "rules", "evaluations", "interval", "first", "last"];
+    table::render(&headers, &plans.iter().map(row).collect::<Vec<_>>())
 }

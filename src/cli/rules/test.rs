@@ -13,16 +13,16 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use tricord_rules::{Language, ReadOptions, RuleFile, RuleGroup};
+use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup};
 
 use crate::cli::{stderr, table};
 use crate::config::file::read_rule_file;
 use crate::config::glob;
 use file::{TestFile, TestGroup};
-use junit::Suite;
+use junit::TestSuite;
 
 const HELP: &str = "\
-The files have the format of `promtool test rules`. Rules over logs and traces are left out.
+Test files use the format of `promtool test rules`. LogQL and TraceQL rules are skipped.
 
 Examples:
   tricord rules test tests/*.yaml
@@ -31,7 +31,7 @@ Examples:
 /// Runs unit tests for recording and alerting rules
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(super) struct Arguments {
+pub(super) struct TestRulesArguments {
     /// Test files
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -53,16 +53,16 @@ pub(super) struct Arguments {
 }
 
 /// Runs the command.
-pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(super) fn run(arguments: &TestRulesArguments) -> Result<ExitCode> {
     let pattern = match arguments.run.is_empty() {
         true => None,
         false => Some(tricord_model::compile_search(&arguments.run.join("|")).context("--run")?),
     };
-    let is_chosen = |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name));
+    let is_selected = |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name));
     let mut suites = Vec::new();
     for path in &arguments.files {
         table::print(&format!("Testing {}\n", path.display()))?;
-        let suite = run_file(path, &is_chosen, arguments);
+        let suite = run_file(path, &is_selected, arguments);
         let errors: Vec<&str> = suite.errors().collect();
         if errors.is_empty() {
             table::print("  SUCCESS\n\n")?;
@@ -79,14 +79,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn run_file(path: &Path, is_chosen: &dyn Fn(&str) -> bool, arguments: &Arguments) -> Suite {
-    let mut suite = Suite::new(&path.display().to_string());
-    let read = read_rule_file(path).map_err(|error| vec![format!("{error:#}")]).and_then(|text| {
-        let named =
+fn run_file(path: &Path, is_selected: &dyn Fn(&str) -> bool, arguments: &TestRulesArguments) -> TestSuite {
+    let mut suite = TestSuite::new(&path.display().to_string());
+    let parsed = read_rule_file(path).map_err(|error| vec![format!("{error:#}")]).and_then(|text| {
+        let with_path =
             |errors: Vec<String>| errors.iter().map(|error| format!("{}: {error}", path.display())).collect();
-        TestFile::read(&text).map_err(named)
+        TestFile::parse(&text).map_err(with_path)
     });
-    let file = match read {
+    let file = match parsed {
         Ok(file) => file,
         Err(errors) => {
             suite.abort(errors.join("\n"));
@@ -94,58 +94,59 @@ fn run_file(path: &Path, is_chosen: &dyn Fn(&str) -> bool, arguments: &Arguments
         }
     };
     let tests: Vec<(usize, &TestGroup)> =
-        file.tests.iter().enumerate().filter(|(_, test)| is_chosen(&test.name)).collect();
+        file.tests.iter().enumerate().filter(|(_, test)| is_selected(&test.name)).collect();
     if tests.is_empty() {
         return suite;
     }
-    let base = path.parent().unwrap_or(Path::new(""));
-    let groups = match load(base, &file, arguments.ignore_unknown_fields) {
+    let base_dir = path.parent().unwrap_or(Path::new(""));
+    let groups = match load_rule_groups(base_dir, &file, arguments.ignore_unknown_fields) {
         Ok(groups) => groups,
         Err(errors) => {
             suite.abort(errors.join("\n"));
             return suite;
         }
     };
-    for (at, test) in tests {
-        let name = if test.name.is_empty() { format!("unnamed#{at}") } else { test.name.clone() };
+    for (index, test) in tests {
+        let name = if test.name.is_empty() { format!("unnamed#{index}") } else { test.name.clone() };
         let started = Instant::now();
         let (errors, data) = run::run(test, &file, &groups, arguments.diff);
         if arguments.debug {
-            let took = started.elapsed();
+            let elapsed = started.elapsed();
             stderr::print(&format!(
-                "DEBUG: test {name} took {took:?}; all data at its end:\n{}",
-                compare::dump(&data)
+                "DEBUG: test {name} took {elapsed:?}; series at the end of the test:\n{}",
+                compare::dump_series(&data)
             ));
         }
-        suite.case(name, errors);
+        suite.add_case(name, errors);
     }
     suite
 }
 
 /// Loads the groups of all rule files that a test file references, in evaluation order.
-fn load(
-    base: &Path,
+fn load_rule_groups(
+    base_dir: &Path,
     file: &TestFile,
     ignore_unknown_fields: bool,
 ) -> Result<Vec<Arc<RuleGroup>>, Vec<String>> {
     let mut groups = Vec::new();
     for pattern in &file.rule_files {
-        let paths = glob::find(&base.join(pattern)).map_err(|error| vec![format!("{pattern}: {error}")])?;
+        let paths =
+            glob::expand(&base_dir.join(pattern)).map_err(|error| vec![format!("{pattern}: {error}")])?;
         if paths.is_empty() {
-            stderr::print(&format!("  WARNING: there is no file {}\n", base.join(pattern).display()));
+            stderr::print(&format!("  WARNING: no file matches {}\n", base_dir.join(pattern).display()));
         }
         for path in paths {
             let text = read_rule_file(&path).map_err(|error| vec![format!("{error:#}")])?;
-            let named = |errors: Vec<tricord_rules::RuleError>| {
+            let with_path = |errors: Vec<tricord_rules::RuleError>| {
                 errors.iter().map(|error| format!("{}: {error}", path.display())).collect::<Vec<_>>()
             };
-            let read = RuleFile::read(&text, ReadOptions { ignore_unknown_fields }).map_err(named)?;
-            groups.extend(read.groups.into_iter().map(Arc::new));
+            let parsed = RuleFile::parse(&text, ReadOptions { ignore_unknown_fields }).map_err(with_path)?;
+            groups.extend(parsed.groups.into_iter().map(Arc::new));
         }
     }
-    let others = groups.iter().flat_map(|group: &Arc<RuleGroup>| &group.rules);
-    for rule in others.filter(|rule| rule.expression.language() != Language::PromQl) {
-        stderr::print(&format!("  WARNING: {} is not over metrics, and left out\n", rule.name));
+    let rules = groups.iter().flat_map(|group: &Arc<RuleGroup>| &group.rules);
+    for rule in rules.filter(|rule| rule.expression.language() != QueryLanguage::PromQl) {
+        stderr::print(&format!("  WARNING: skipping rule {}, which is not a PromQL rule\n", rule.name));
     }
     // As in promtool, groups that `group_eval_order` does not list sort with its first entry.
     groups.sort_by_key(|group| file.group_order.iter().position(|name| *name == group.name).unwrap_or(0));

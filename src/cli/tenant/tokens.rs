@@ -8,25 +8,26 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tricord_metadata_client::{Cluster, convert};
-use tricord_model::{Credential, Right};
+use tricord_metadata_client::{ClusterHandle, convert};
+use tricord_model::{Permission, TokenCredential};
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
 
 /// The prefix of all tokens, which lets secret scanners recognize them.
-const BEGIN: &str = "tricord_";
+const TOKEN_PREFIX: &str = "tricord_";
 
 const HELP: &str = "\
-The token is printed once, and nothing can show it again. Run it again with the same name for a further secret: both count until \
-one is withdrawn, so that senders can change one after another. Processes take tokens where --access names a file, which may be empty.
+The token is printed once and cannot be retrieved later. To rotate it, run the command again with the same name: both \
+secrets are valid until one is revoked, so clients can switch gradually. \
+A process accepts tokens only if --access is set; the file may be empty.
 
 Examples:
   tricord tenant token collector --tenants shop --rights write
   tricord tenant token grafana --tenants shop,pay --rights read
   tricord tenant token ops --tenants '*' --rights read,admin
-  tricord tenant token collector                  (a further secret)";
+  tricord tenant token collector                  (add a secret for rotation)";
 
 /// Creates a token, or adds a secret to an existing token
 #[derive(Debug, Args)]
@@ -38,8 +39,8 @@ pub(crate) struct CreateTokenArguments {
     #[arg(long, value_name = "TENANT,…", value_delimiter = ',')]
     tenants: Vec<String>,
     /// Permissions of the token: read, write, admin
-    #[arg(long, value_name = "RIGHT,…", value_delimiter = ',', value_parser = right)]
-    rights: Vec<Right>,
+    #[arg(long, value_name = "RIGHT,…", value_delimiter = ',', value_parser = parse_permission)]
+    rights: Vec<Permission>,
     #[command(flatten)]
     patience: TimeoutArguments,
     /// Print JSON
@@ -69,13 +70,13 @@ pub(crate) struct ListArguments {
     json: bool,
 }
 
-fn right(name: &str) -> Result<Right, String> {
-    Right::from_name(name).ok_or_else(|| "give read, write or admin".to_owned())
+fn parse_permission(name: &str) -> Result<Permission, String> {
+    Permission::from_name(name).ok_or_else(|| "expected read, write or admin".to_owned())
 }
 
 /// Creates a token or adds a secret to it, and prints the secret.
-pub(super) async fn make(cluster: &Cluster, arguments: &CreateTokenArguments) -> Result<()> {
-    let token = format!("{BEGIN}{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
+pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArguments) -> Result<()> {
+    let token = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
     let request = pb::SetCredentialRequest {
         name: arguments.name.clone(),
         tenants: arguments.tenants.clone(),
@@ -83,28 +84,33 @@ pub(super) async fn make(cluster: &Cluster, arguments: &CreateTokenArguments) ->
         add_sha256: hex::encode(Sha256::digest(&token)),
         ..Default::default()
     };
-    let now = cluster.set_credential(request, arguments.patience.timeout).await?.unwrap_or_default();
-    let (name, of) = convert::credential_from_proto(now);
+    let stored = cluster.set_credential(request, arguments.patience.timeout).await?.unwrap_or_default();
+    let (name, credential) = convert::credential_from_proto(stored);
     if arguments.json {
         let value = json!({
-            "name": name, "token": token, "tenants": of.tenants, "rights": of.rights, "secrets": of.secrets.len(),
+            "name": name, "token": token, "tenants": credential.tenants, "rights": credential.rights, "secrets": credential.secrets.len(),
         });
         return table::print(&format!("{value:#}\n"));
     }
-    let others = match of.secrets.len() {
+    let secrets_hint = match credential.secrets.len() {
         1 => String::new(),
-        count => format!("; it has {count} secrets now, see `tricord tenant tokens`"),
+        count => format!("; it now has {count} secrets, see `tricord tenant tokens`"),
     };
-    stderr::print(&format!("token {name} may {} for {}{others}:\n", rights(&of), tenants(&of)));
+    stderr::print(&format!(
+        "token {name} grants {} on tenants {}{secrets_hint}:\n",
+        join_permissions(&credential),
+        join_tenants(&credential)
+    ));
     table::print(&format!("{token}\n"))
 }
 
 /// Revokes a token or one of its secrets.
-pub(super) async fn revoke(cluster: &Cluster, arguments: &RevokeArguments) -> Result<()> {
-    let RevokeArguments { name, secret, patience } = arguments;
+pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments) -> Result<()> {
+    let RevokeArguments { name, secret, patience: timeout_arguments } = arguments;
     if secret.as_ref().is_some_and(String::is_empty) {
         bail!(
-            "--secret is empty: give the digits that `tricord tenant tokens` shows, or leave it out to withdraw the whole token"
+            "--secret is empty; pass a secret ID from `tricord tenant tokens`, or omit the flag to \
+             revoke the entire token"
         );
     }
     let request = pb::SetCredentialRequest {
@@ -113,59 +119,68 @@ pub(super) async fn revoke(cluster: &Cluster, arguments: &RevokeArguments) -> Re
         remove: secret.is_none(),
         ..Default::default()
     };
-    cluster.set_credential(request, patience.timeout).await?;
+    cluster.set_credential(request, timeout_arguments.timeout).await?;
     table::print(&match secret {
-        Some(secret) => format!("secret {secret} of token {name} counts no more\n"),
-        None => format!("token {name} counts no more\n"),
+        Some(secret) => format!("revoked secret {secret} of token {name}\n"),
+        None => format!("revoked token {name}\n"),
     })
 }
 
 /// Lists all tokens and their secrets.
-pub(super) async fn list(cluster: &Cluster, arguments: &ListArguments) -> Result<()> {
+pub(super) async fn list(cluster: &ClusterHandle, arguments: &ListArguments) -> Result<()> {
     let status = cluster.status(arguments.patience.timeout).await?;
     let credentials = status.map.unwrap_or_default().credentials;
-    let used: BTreeMap<(String, String), i64> =
+    let last_used_by_secret: BTreeMap<(String, String), i64> =
         status.credentials.into_iter().map(|used| ((used.name, used.secret), used.last_used_s)).collect();
-    let all: Vec<(String, Credential)> =
+    let named_credentials: Vec<(String, TokenCredential)> =
         credentials.into_iter().map(convert::credential_from_proto).collect();
-    let last = |name: &str, secret: &str| used.get(&(name.to_owned(), secret.to_owned())).copied();
+    let last_used =
+        |name: &str, secret: &str| last_used_by_secret.get(&(name.to_owned(), secret.to_owned())).copied();
     if arguments.json {
-        let value = |(name, of): &(String, Credential)| {
-            let secret = |(hash, made_s): (&String, &i64)| {
-                let id = id(hash);
-                json!({"id": id, "made": time(*made_s), "last_used": last(name, id).map(time)})
+        let to_json = |(name, credential): &(String, TokenCredential)| {
+            let secret = |(hash, created_s): (&String, &i64)| {
+                let id = secret_id(hash);
+                json!({"id": id, "made": format_time(*created_s), "last_used": last_used(name, id).map(format_time)})
             };
-            let secrets: Vec<Value> = of.secrets.iter().map(secret).collect();
-            json!({"name": name, "tenants": of.tenants, "rights": of.rights, "secrets": secrets})
+            let secrets: Vec<Value> = credential.secrets.iter().map(secret).collect();
+            json!({"name": name, "tenants": credential.tenants, "rights": credential.rights, "secrets": secrets})
         };
-        let tokens: Vec<Value> = all.iter().map(value).collect();
+        let tokens: Vec<Value> = named_credentials.iter().map(to_json).collect();
         return table::print(&format!("{:#}\n", json!({ "tokens": tokens })));
     }
-    if all.is_empty() {
-        return table::print("there are no tokens: `tricord tenant token NAME` makes one\n");
+    if named_credentials.is_empty() {
+        return table::print("no tokens exist; create one with `tricord tenant token NAME`\n");
     }
     let mut rows = Vec::new();
-    for (name, of) in &all {
-        for (hash, made_s) in &of.secrets {
-            let used = last(name, id(hash)).map_or_else(|| "not known".to_owned(), time);
-            rows.push(vec![name.clone(), tenants(of), rights(of), id(hash).to_owned(), time(*made_s), used]);
+    for (name, credential) in &named_credentials {
+        for (hash, created_s) in &credential.secrets {
+            let last_used_text =
+                last_used(name, secret_id(hash)).map_or_else(|| "unknown".to_owned(), format_time);
+            rows.push(vec![
+                name.clone(),
+                join_tenants(credential),
+                join_permissions(credential),
+                secret_id(hash).to_owned(),
+                format_time(*created_s),
+                last_used_text,
+            ]);
         }
     }
-    table::print(&table::render(&["token", "tenants", "rights", "secret", "made", "last used"], &rows))
+    table::print(&table::render(&["token", "tenants", "rights", "secret", "created", "last used"], &rows))
 }
 
-fn id(hash: &str) -> &str {
-    hash.get(..Credential::ID_DIGITS).unwrap_or(hash)
+fn secret_id(hash: &str) -> &str {
+    hash.get(..TokenCredential::SECRET_ID_DIGITS).unwrap_or(hash)
 }
 
-fn tenants(of: &Credential) -> String {
-    of.tenants.iter().cloned().collect::<Vec<_>>().join(",")
+fn join_tenants(credential: &TokenCredential) -> String {
+    credential.tenants.iter().cloned().collect::<Vec<_>>().join(",")
 }
 
-fn rights(of: &Credential) -> String {
-    of.rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(",")
+fn join_permissions(credential: &TokenCredential) -> String {
+    credential.rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(",")
 }
 
-fn time(seconds: i64) -> String {
+fn format_time(seconds: i64) -> String {
     jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |time| time.to_string())
 }

@@ -12,35 +12,35 @@ use serde_json::Value;
 use serde_yaml_ng::{Mapping, Value as Yaml};
 
 use super::Settings;
-use super::deprecated::older_names;
+use super::deprecated::deprecated_names;
 
 /// Describes a setting, which can be set by a flag, an environment variable or the settings file.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct SettingSpec {
     /// Its key in the settings file, such as `retention` or `ingester.request_timeout`.
     pub(crate) path: String,
     pub(crate) default: Value,
     /// A description of the default, if the default depends on the machine.
-    pub(super) default_in_words: Option<String>,
+    pub(super) default_description: Option<String>,
     /// The doc comment of its field.
-    pub(crate) meaning: String,
+    pub(crate) description: String,
     /// The value placeholder in `--help`, such as `DURATION` or `HOST:PORT`.
-    pub(crate) value: String,
+    pub(crate) value_name: String,
     /// The allowed values, if the setting is an enumeration.
     pub(crate) choices: Vec<String>,
 }
 
 /// Returns the flag for a setting path, without the leading dashes.
-pub(crate) fn flag(path: &str) -> String {
+pub(crate) fn flag_name(path: &str) -> String {
     path.replace(['.', '_'], "-")
 }
 
 /// Returns the environment variable for a setting path.
-pub(super) fn variable(path: &str) -> String {
+pub(super) fn variable_name(path: &str) -> String {
     format!("TRICORD_{}", path.replace('.', "_").to_uppercase())
 }
 
-impl Setting {
+impl SettingSpec {
     /// Returns the section that contains the setting, or `None` for shared settings.
     pub(crate) fn section(&self) -> Option<&str> {
         self.path.split_once('.').map(|(section, _)| section)
@@ -48,17 +48,17 @@ impl Setting {
 
     /// Returns all names of the setting, with the current name last.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        older_names(&self.path).chain([self.path.as_str()])
+        deprecated_names(&self.path).chain([self.path.as_str()])
     }
 
-    pub(crate) fn is_switch(&self) -> bool {
+    pub(crate) fn is_boolean(&self) -> bool {
         self.default.is_boolean()
     }
 
     /// Returns the default in human-readable form, or `None` if it is empty.
     pub(super) fn default_text(&self) -> Option<String> {
         let text = match &self.default {
-            _ if self.default_in_words.is_some() => return self.default_in_words.clone(),
+            _ if self.default_description.is_some() => return self.default_description.clone(),
             Value::String(text) => text.clone(),
             Value::Array(values) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
             Value::Object(_) | Value::Null => String::new(),
@@ -70,18 +70,18 @@ impl Setting {
     }
 
     /// Returns the allowed values, unless the description already mentions all of them.
-    pub(super) fn untold_choices(&self) -> &[String] {
-        let is_told = self.choices.iter().all(|choice| self.meaning.contains(choice.as_str()));
-        if is_told { &[] } else { &self.choices }
+    pub(super) fn undocumented_choices(&self) -> &[String] {
+        let is_documented = self.choices.iter().all(|choice| self.description.contains(choice.as_str()));
+        if is_documented { &[] } else { &self.choices }
     }
 
     pub(crate) fn help(&self) -> String {
         let default = self.default_text().map(|text| format!(" [default: {text}]")).unwrap_or_default();
-        let choices = match self.untold_choices() {
+        let choices = match self.undocumented_choices() {
             [] => String::new(),
             choices => format!(" [possible values: {}]", choices.join(", ")),
         };
-        format!("{}{default} [env: {}]{choices}", self.meaning, variable(&self.path))
+        format!("{}{default} [env: {}]{choices}", self.description, variable_name(&self.path))
     }
 
     /// Parses the text of a flag or environment variable into the value that it would have in the settings
@@ -89,19 +89,19 @@ impl Setting {
     pub(super) fn parse(&self, text: &str) -> Result<Value> {
         match &self.default {
             // A byte count may use any YAML integer notation.
-            Value::String(_) if self.value == "BYTES" => {
+            Value::String(_) if self.value_name == "BYTES" => {
                 Ok(serde_yaml_ng::from_str::<u64>(text).map_or_else(|_| text.into(), Value::from))
             }
             Value::String(_) => Ok(text.into()),
             // A list of strings is comma-separated and needs no YAML syntax.
-            Value::Array(_) if !self.value.starts_with('[') => {
+            Value::Array(_) if !self.value_name.starts_with('[') => {
                 let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
                 Ok(parts.map(Value::from).collect())
             }
             Value::Bool(_) => match text {
                 "true" | "1" | "yes" | "on" => Ok(Value::Bool(true)),
                 "false" | "0" | "no" | "off" => Ok(Value::Bool(false)),
-                _ => bail!("{text:?} is neither true nor false"),
+                _ => bail!("{text:?} is not a boolean; use true or false"),
             },
             _ => Ok(tricord_yaml::from_str(text).unwrap_or_else(|_| text.into())),
         }
@@ -109,44 +109,48 @@ impl Setting {
 }
 
 /// Returns all settings in declaration order.
-pub(crate) fn all() -> &'static [Setting] {
-    static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+pub(crate) fn all() -> &'static [SettingSpec] {
+    static ALL: LazyLock<Vec<SettingSpec>> = LazyLock::new(|| {
         let inline = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
         let schema = inline.into_generator().into_root_schema_for::<Settings>().to_value();
         let mut settings = Vec::new();
         // Iterate over the serialized defaults, because the schema does not preserve field order.
         if let Ok(Yaml::Mapping(defaults)) = serde_yaml_ng::to_value(Settings::default()) {
-            collect(defaults, &schema, "", &mut settings);
+            collect_settings(defaults, &schema, "", &mut settings);
         }
         settings
     });
     &ALL
 }
 
-fn collect(defaults: Mapping, schema: &Value, prefix: &str, settings: &mut Vec<Setting>) {
+fn collect_settings(defaults: Mapping, schema: &Value, prefix: &str, settings: &mut Vec<SettingSpec>) {
     for (name, default) in defaults {
         let name = name.as_str().unwrap_or_default();
         let (path, schema) = (format!("{prefix}{name}"), &schema["properties"][name]);
         match default {
             Yaml::Mapping(inner) if schema["properties"].is_object() => {
-                collect(inner, schema, &format!("{path}."), settings);
+                collect_settings(inner, schema, &format!("{path}."), settings);
             }
-            default => settings.push(setting(path, default, schema)),
+            default => settings.push(build_setting(path, default, schema)),
         }
     }
 }
 
-fn setting(path: String, default: Yaml, schema: &Value) -> Setting {
+fn build_setting(path: String, default: Yaml, schema: &Value) -> SettingSpec {
     let text = |name: &str| schema[name].as_str().map(str::to_owned);
     let default = serde_json::to_value(default).unwrap_or_default();
     let is_number = default.is_number() || default.is_null();
     let choices = schema["enum"].as_array().into_iter().flatten();
-    let described = schema["oneOf"].as_array().into_iter().flatten().map(|choice| &choice["const"]);
-    Setting {
-        default_in_words: text("x-default"),
-        meaning: text("description").unwrap_or_default().replace('\n', " ").trim_end_matches('.').to_owned(),
-        value: text("x-value").unwrap_or_else(|| if is_number { "N" } else { "VALUE" }.to_owned()),
-        choices: choices.chain(described).filter_map(Value::as_str).map(str::to_owned).collect(),
+    let documented_choices = schema["oneOf"].as_array().into_iter().flatten().map(|choice| &choice["const"]);
+    SettingSpec {
+        default_description: text("x-default"),
+        description: text("description")
+            .unwrap_or_default()
+            .replace('\n', " ")
+            .trim_end_matches('.')
+            .to_owned(),
+        value_name: text("x-value").unwrap_or_else(|| if is_number { "N" } else { "VALUE" }.to_owned()),
+        choices: choices.chain(documented_choices).filter_map(Value::as_str).map(str::to_owned).collect(),
         path,
         default,
     }

@@ -12,10 +12,10 @@ use serde_json::{Map, Value};
 
 use super::Settings;
 use super::deprecated::with_unit;
-use super::from_types::{Setting, all, flag, variable};
+use super::from_types::{SettingSpec, all, flag_name, variable_name};
 
 /// The sources of settings, in increasing order of precedence.
-pub struct Sources<'a> {
+pub struct SettingsSources<'a> {
     /// The YAML settings file.
     pub file: Option<&'a Path>,
     /// Looks up an environment variable.
@@ -25,52 +25,56 @@ pub struct Sources<'a> {
 }
 
 /// Merges `sources` over the defaults and validates the result.
-pub fn load(sources: &Sources<'_>) -> Result<Settings> {
+pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
     let mut layers = Figment::new();
     let mut file_text = String::new();
     if let Some(path) = sources.file {
-        let read = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
-        file_text = read().with_context(|| format!("cannot read settings file {}", path.display()))?;
+        let read_file = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
+        file_text = read_file().with_context(|| format!("cannot read settings file {}", path.display()))?;
         layers = layers.merge(Serialized::defaults(parse_file(path, &file_text)?));
     }
-    let mut given = Map::new();
+    let mut overrides = Map::new();
     for setting in all() {
         // The current name comes last, so it overrides deprecated names.
         for name in setting.names() {
-            let variable = variable(name);
+            let variable = variable_name(name);
             if let Some(text) = (sources.environment)(&variable) {
                 let value = setting.parse(&with_unit(name, &text));
-                insert(&mut given, &setting.path, value.with_context(|| format!("variable {variable}"))?);
+                insert_at_path(
+                    &mut overrides,
+                    &setting.path,
+                    value.with_context(|| format!("environment variable {variable}"))?,
+                );
             }
         }
         if let Some(text) = sources.flags.get(&setting.path) {
-            let value = setting.parse(text).with_context(|| format!("--{}", flag(&setting.path)))?;
-            insert(&mut given, &setting.path, value);
+            let value = setting.parse(text).with_context(|| format!("--{}", flag_name(&setting.path)))?;
+            insert_at_path(&mut overrides, &setting.path, value);
         }
     }
-    let given = Value::Object(given);
-    let settings: Settings = layers.merge(Serialized::defaults(&given)).extract().map_err(|error| {
+    let overrides = Value::Object(overrides);
+    let settings: Settings = layers.merge(Serialized::defaults(&overrides)).extract().map_err(|error| {
         let path = error.path.clone();
-        let is_from_file = given.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
+        let is_from_file = overrides.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
         let text = if is_from_file { file_text.as_str() } else { "" };
-        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), explain(error).to_string())
+        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), describe_error(error).to_string())
     })?;
-    settings.check()?;
+    settings.validate()?;
     Ok(settings)
 }
 
 /// Converts a deserialization error to a message that names the invalid setting.
-fn explain(error: figment::Error) -> anyhow::Error {
+fn describe_error(error: figment::Error) -> anyhow::Error {
     let reason = match &error.kind {
-        Kind::UnknownVariant(given, known) => format!("{given:?} is none of {}", known.join(", ")),
-        Kind::InvalidType(Actual::Unit, _) => "it has no value: give one, or leave the line out".to_owned(),
+        Kind::UnknownVariant(value, choices) => format!("{value:?} is not one of {}", choices.join(", ")),
+        Kind::InvalidType(Actual::Unit, _) => "missing value; set a value or remove the line".to_owned(),
         Kind::InvalidType(Actual::Str(text), expected) => {
             format!("invalid type: found string {:?}, expected {expected}", tricord_runtime::redact_url(text))
         }
         kind => kind.to_string(),
     };
     match error.path.as_slice() {
-        [] => anyhow!("setting file: {reason}"),
+        [] => anyhow!("settings file: {reason}"),
         [classes, name] if classes == "retention_classes" => anyhow!("retention class {name:?}: {reason}"),
         path => anyhow!("setting {}: {reason}", path.join(".")),
     }
@@ -78,11 +82,11 @@ fn explain(error: figment::Error) -> anyhow::Error {
 
 /// Returns the `TRICORD_…` variables that match no setting and are probably misspelled. Ignores the variables
 /// that Kubernetes injects for services named `tricord-…`.
-pub(crate) fn unknown_variables(given: impl Iterator<Item = String>) -> Vec<String> {
-    const OTHERS: [&str; 5] =
+pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
+    const NON_SETTING_VARIABLES: [&str; 5] =
         ["TRICORD_CONFIG", "TRICORD_URL", "TRICORD_TENANT", "TRICORD_CACHE", "TRICORD_VENV"];
-    let known: Vec<String> = all().iter().flat_map(Setting::names).map(variable).collect();
-    let from_kubernetes = |name: &str| {
+    let known: Vec<String> = all().iter().flat_map(SettingSpec::names).map(variable_name).collect();
+    let is_from_kubernetes = |name: &str| {
         name.ends_with("_SERVICE_HOST")
             || name.contains("_SERVICE_PORT")
             || name.contains("_PORT_")
@@ -91,13 +95,13 @@ pub(crate) fn unknown_variables(given: impl Iterator<Item = String>) -> Vec<Stri
     let is_unknown = |name: &String| {
         name.starts_with("TRICORD_")
             && !known.contains(name)
-            && !OTHERS.contains(&name.as_str())
-            && !from_kubernetes(name)
+            && !NON_SETTING_VARIABLES.contains(&name.as_str())
+            && !is_from_kubernetes(name)
     };
-    given.filter(is_unknown).collect()
+    names.filter(is_unknown).collect()
 }
 
-fn insert(fields: &mut Map<String, Value>, path: &str, value: Value) {
+fn insert_at_path(fields: &mut Map<String, Value>, path: &str, value: Value) {
     match path.split_once('.') {
         None => {
             fields.insert(path.to_owned(), value);
@@ -105,75 +109,74 @@ fn insert(fields: &mut Map<String, Value>, path: &str, value: Value) {
         Some((section, rest)) => {
             let inner = fields.entry(section).or_insert_with(|| Value::Object(Map::new()));
             if let Value::Object(inner) = inner {
-                insert(inner, rest, value);
+                insert_at_path(inner, rest, value);
             }
         }
     }
 }
 
-fn remove(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
+fn remove_at_path(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
     match path.split_once('.') {
         None => fields.remove(path),
-        Some((section, rest)) => remove(fields.get_mut(section)?.as_object_mut()?, rest),
+        Some((section, rest)) => remove_at_path(fields.get_mut(section)?.as_object_mut()?, rest),
     }
 }
 
 /// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no
 /// effect.
 fn parse_file(path: &Path, text: &str) -> Result<Value> {
-    let shown = path.display();
-    let value: Value =
-        tricord_yaml::from_str(text).with_context(|| format!("settings file {shown} is not YAML"))?;
+    let display_path = path.display();
+    let value: Value = tricord_yaml::from_str(text)
+        .with_context(|| format!("settings file {display_path} is not valid YAML"))?;
     let mut fields = match value {
         Value::Null => Map::new(),
         Value::Object(fields) => fields,
-        _ => bail!("settings file {shown} must be a mapping of names to values"),
+        _ => bail!("settings file {display_path} must be a mapping of names to values"),
     };
     for setting in all() {
-        take_names(&mut fields, setting).with_context(|| format!("settings file {shown}"))?;
+        normalize_names(&mut fields, setting).with_context(|| format!("settings file {display_path}"))?;
     }
-    leave_out_empty(&mut fields, "");
+    remove_empty_sections(&mut fields, "");
     if let Some(name) = find_unknown(&fields, "") {
-        let error =
-            tricord_yaml::Error::at_path(text, name.split('.'), format!("there is no setting {name:?}"));
-        bail!("settings file {shown}: {error}; `tricord config` lists all of them");
+        let error = tricord_yaml::Error::at_path(text, name.split('.'), format!("unknown setting {name:?}"));
+        bail!("settings file {display_path}: {error}; run `tricord config` to list all settings");
     }
     Ok(Value::Object(fields))
 }
 
 /// Moves a value from any of a setting's names to the current name, and adds the unit to a plain number.
-fn take_names(fields: &mut Map<String, Value>, setting: &Setting) -> Result<()> {
-    let given: Vec<(&str, Value)> =
-        setting.names().filter_map(|name| Some((name, remove(fields, name)?))).collect();
-    if let [(one, _), (other, _), ..] = given.as_slice() {
-        bail!("{one} and {other} are the same setting: keep one of them");
+fn normalize_names(fields: &mut Map<String, Value>, setting: &SettingSpec) -> Result<()> {
+    let entries: Vec<(&str, Value)> =
+        setting.names().filter_map(|name| Some((name, remove_at_path(fields, name)?))).collect();
+    if let [(first, _), (second, _), ..] = entries.as_slice() {
+        bail!("{first} and {second} are the same setting; remove one of them");
     }
-    for (name, value) in given {
+    for (name, value) in entries {
         let value = match &value {
             Value::String(text) => with_unit(name, text).into(),
-            Value::Number(number) if setting.value == "DURATION" => {
+            Value::Number(number) if setting.value_name == "DURATION" => {
                 with_unit(name, &number.to_string()).into()
             }
             _ => value,
         };
-        insert(fields, &setting.path, value);
+        insert_at_path(fields, &setting.path, value);
     }
     Ok(())
 }
 
 /// Removes sections, lists and maps whose value is null, which happens if all of their lines are commented
 /// out.
-fn leave_out_empty(fields: &mut Map<String, Value>, prefix: &str) {
+fn remove_empty_sections(fields: &mut Map<String, Value>, prefix: &str) {
     fields.retain(|name, value| {
         let path = format!("{prefix}{name}");
         let inner_prefix = format!("{path}.");
         match value {
             Value::Null => !all().iter().any(|setting| {
-                let holds_many = setting.default.is_array() || setting.default.is_object();
-                setting.path.starts_with(&inner_prefix) || (setting.path == path && holds_many)
+                let is_collection = setting.default.is_array() || setting.default.is_object();
+                setting.path.starts_with(&inner_prefix) || (setting.path == path && is_collection)
             }),
             Value::Object(inner) => {
-                leave_out_empty(inner, &inner_prefix);
+                remove_empty_sections(inner, &inner_prefix);
                 true
             }
             _ => true,

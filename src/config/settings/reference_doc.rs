@@ -2,16 +2,16 @@
 
 use std::fmt::Write as _;
 
-use super::from_types::{Setting, all, flag, variable};
+use super::from_types::{SettingSpec, all, flag_name, variable_name};
 
-const HEAD: &str = "\
+const INTRODUCTION: &str = "\
 # Configuration
 
-Every setting has a default, and can be given in three ways. Each takes precedence over the ones before it:
+This page lists all settings. Every setting has a default and can be set in three ways, in increasing order of precedence:
 
-1. a key of the YAML file that `--config FILE` or `TRICORD_CONFIG` names,
-2. an environment variable, `TRICORD_…`,
-3. a flag, before or after the command. Of the same flag given twice, the last one counts.
+1. A key in the YAML file given by `--config FILE` or `TRICORD_CONFIG`.
+2. An environment variable that starts with `TRICORD_`.
+3. A flag, before or after the command. If a flag is repeated, the last value applies.
 
 ```yaml
 # tricord.yaml: a data node of a cluster, started with `tricord querier --config tricord.yaml`
@@ -29,18 +29,18 @@ ingester:
       shop: { rate: 50000 }
 ```
 
-One file can serve all processes of a cluster: each role reads what it needs. An unknown key is an error, an unknown
-variable a warning. `tricord config` takes the same flags and prints the settings in force, as a file.
+All processes of a cluster can share one file, because each role reads only its own settings. An unknown key is an error, and an
+unknown environment variable logs a warning. `tricord config` accepts the same flags and prints the effective settings as YAML.
 
-- **Durations** are numbers with a unit, `ms`, `s`, `m`, `h`, `d`, `w` or `y`, as in `250ms`, `1h30m` and `30d`.
-- **Sizes** are numbers of bytes with or without a unit: `KiB`, `MiB`, `GiB` and `TiB` are powers of 1,024, `KB`, `MB`,
-  `GB` and `TB` powers of 1,000.
-- **Lists** are separated by commas in flags and variables.
-- **Switches** are `true` or `false`; the flag alone stands for `true`, and `--own-telemetry=false` needs the `=`.
+- **Durations** are numbers with a unit (`ms`, `s`, `m`, `h`, `d`, `w` or `y`), such as `250ms`, `1h30m` or `30d`.
+- **Sizes** are byte counts with an optional unit. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1,024; `KB`, `MB`,
+  `GB` and `TB` are powers of 1,000.
+- **Lists** are comma-separated in flags and environment variables.
+- **Booleans** are `true` or `false`. A flag without a value means `true`. A value requires `=`, as in `--own-telemetry=false`.
 ";
 
-const LIMITS: &str = "\
-The limits `unnamed` hold for the tenants `default` and `tricord`, `named` for all others that `tenants` does not list; see
+const INGESTER_INTRODUCTION: &str = "\
+The `unnamed` limits apply to the tenants `default` and `tricord`. The `named` limits apply to all other tenants that are not listed in `tenants`. See
 [Tenants and limits](tenants-and-limits.md).
 
 ";
@@ -48,7 +48,7 @@ The limits `unnamed` hold for the tenants `default` and `tricord`, `named` for a
 /// The key, title and introduction of each section.
 const SECTIONS: [(&str, &str, &str); 6] = [
     ("", "All roles", ""),
-    ("ingester", "Ingesters", LIMITS),
+    ("ingester", "Ingesters", INGESTER_INTRODUCTION),
     ("querier", "Data nodes", ""),
     ("proxy", "Query proxies", ""),
     ("rules", "Rules", "Query proxies evaluate [rules](rules.md).\n\n"),
@@ -57,28 +57,32 @@ const SECTIONS: [(&str, &str, &str); 6] = [
 
 /// Returns the page as Markdown.
 pub(crate) fn reference_doc() -> String {
-    let mut page = HEAD.to_owned();
-    for (section, title, about) in SECTIONS {
+    let mut page = INTRODUCTION.to_owned();
+    for (section, title, introduction) in SECTIONS {
         let _ = write!(
             page,
-            "\n## {title}\n\n{about}| key | flag | variable | default | meaning |\n|---|---|---|---|---|\n"
+            "\n## {title}\n\n{introduction}| Key | Flag | Environment variable | Default | Description |\n|---|---|---|---|---|\n"
         );
         for setting in all().iter().filter(|setting| setting.section().unwrap_or_default() == section) {
-            page.push_str(&row(setting));
+            page.push_str(&table_row(setting));
         }
     }
     page
 }
 
-fn row(setting: &Setting) -> String {
-    let Setting { path, meaning, .. } = setting;
-    let default = match &setting.default_in_words {
-        Some(words) => words.clone(),
+fn table_row(setting: &SettingSpec) -> String {
+    let SettingSpec { path, description: meaning, .. } = setting;
+    let default = match &setting.default_description {
+        Some(description) => description.clone(),
         None => setting.default_text().map(|text| format!("`{text}`")).unwrap_or_default(),
     };
-    let choices = match setting.untold_choices() {
+    let choices = match setting.undocumented_choices() {
         [] => String::new(),
         choices => format!(" (`{}`)", choices.join("`, `")),
     };
-    format!("| `{path}` | `--{}` | `{}` | {default} | {meaning}{choices} |\n", flag(path), variable(path))
+    format!(
+        "| `{path}` | `--{}` | `{}` | {default} | {meaning}{choices} |\n",
+        flag_name(path),
+        variable_name(path)
+    )
 }

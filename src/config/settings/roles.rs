@@ -12,18 +12,26 @@ const MIN_MEMORY: ByteSize = ByteSize::mib(32);
 impl Settings {
     /// Returns the metadata member's configuration. `advertise` is the address at which other processes reach
     /// it.
-    pub(crate) fn metadata_config(&self, single: bool, advertise: &str) -> tricord_metadata::Config {
-        let replicas = self.replicas.unwrap_or(if single { 1 } else { 3 });
+    pub(crate) fn metadata_config(
+        &self,
+        is_single_process: bool,
+        advertise: &str,
+    ) -> tricord_metadata::Config {
+        let replicas = self.replicas.unwrap_or(if is_single_process { 1 } else { 3 });
         tricord_metadata::Config {
             data_dir: self.data_dir.join("metadata"),
             advertise: advertise.to_owned(),
-            auto_init: single,
-            create_among: if self.create_cluster && !single { self.metadata.clone() } else { Vec::new() },
+            auto_init: is_single_process,
+            create_among: if self.create_cluster && !is_single_process {
+                self.metadata.clone()
+            } else {
+                Vec::new()
+            },
             replicas,
             min_insync: self.min_insync.unwrap_or(replicas.min(2)),
             shards: self.shards,
             node_gone_after: self.node_gone_after,
-            settle: if single { HumanDuration::ZERO } else { self.metadata_service.settle },
+            settle: if is_single_process { HumanDuration::ZERO } else { self.metadata_service.settle },
             ..self.metadata_service.clone()
         }
     }
@@ -67,10 +75,10 @@ impl Settings {
 
     /// Validates the settings of all roles, regardless of this process's role, because all processes may
     /// share one file.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn validate(&self) -> Result<()> {
         if self.memory_limit.bytes() < MIN_MEMORY.as_u64() {
             let limit = self.memory_limit;
-            bail!("setting memory_limit: {limit} is too little; give at least {MIN_MEMORY}, or auto");
+            bail!("setting memory_limit: {limit} is too low; use at least {MIN_MEMORY}, or auto");
         }
         for (name, address) in [
             ("http_listen", &self.http_listen),
@@ -78,30 +86,31 @@ impl Settings {
             ("otlp_http_listen", &self.otlp_http_listen),
             ("rpc_listen", &self.rpc_listen),
         ] {
-            check_address(address).with_context(|| format!("setting {name}"))?;
+            validate_address(address).with_context(|| format!("setting {name}"))?;
         }
-        for of in SyslogAddress::read_all(&self.syslog_listen).context("setting syslog_listen")? {
-            check_address(&of.address).context("setting syslog_listen")?;
+        for syslog in SyslogAddress::parse_list(&self.syslog_listen).context("setting syslog_listen")? {
+            validate_address(&syslog.address).context("setting syslog_listen")?;
         }
         for address in self.metadata.iter().chain(Some(&self.advertise).filter(|text| !text.is_empty())) {
-            check_address(address).context("settings metadata and advertise")?;
+            validate_address(address).context("settings metadata and advertise")?;
         }
         tricord_telemetry::check_log_filter(&self.log)?;
         if self.own_telemetry_interval.is_zero() {
             bail!(
-                "setting own_telemetry_interval: 0 would write without a pause; --own-telemetry=false turns it off"
+                "setting own_telemetry_interval must be greater than 0; use --own-telemetry=false to \
+                 disable self-monitoring"
             );
         }
-        self.metadata_config(false, "any:1").check().context("settings of the metadata service")?;
-        self.querier_config().check().context("settings of the data node")?;
-        self.proxy_config().check().context("settings of the query proxy")?;
+        self.metadata_config(false, "any:1").validate().context("metadata service settings")?;
+        self.querier_config().validate().context("data node settings")?;
+        self.proxy_config().check().context("query proxy settings")?;
         self.rules.check().map_err(anyhow::Error::msg)?;
-        self.ingester.check().context("settings of the ingester")
+        self.ingester.validate().context("ingester settings")
     }
 }
 
 /// Checks that an address has the form `HOST:PORT`. Port 0 is valid and selects any free port.
-fn check_address(address: &str) -> Result<()> {
+fn validate_address(address: &str) -> Result<()> {
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),
         _ => bail!("{address:?} is not HOST:PORT"),

@@ -4,30 +4,30 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use tricord_alertmanager::{Config, Sender};
+use tricord_alertmanager::{AlertSender, Config};
 use tricord_ruler::Ruler;
 
 use crate::config::file::read_text;
-use crate::config::{Content, RulesFile, Settings};
-use crate::server::process::Process;
+use crate::config::{FileContent, Settings, WatchedFile};
+use crate::server::process::ProcessContext;
 
 /// The text of the alerting configuration, and the directory that its relative paths are resolved against.
 #[derive(Clone, PartialEq)]
-struct AlertingFile {
+struct AlertingContent {
     text: String,
     dir: PathBuf,
 }
 
-impl Content for AlertingFile {
-    type Rules = Config;
-    const NAME: &'static str = "settings for alerts";
+impl FileContent for AlertingContent {
+    type ParsedConfig = Config;
+    const DESCRIPTION: &'static str = "alerting configuration";
 
     fn read(path: &Path) -> Result<Self> {
         let dir = path.parent().unwrap_or(Path::new("")).to_owned();
         Ok(Self { text: read_text(path)?, dir })
     }
 
-    fn rules(&self) -> Result<Config> {
+    fn parse(&self) -> Result<Config> {
         Ok(Config::parse(&self.text, &self.dir)?)
     }
 }
@@ -35,7 +35,7 @@ impl Content for AlertingFile {
 /// The sources of the Alertmanager configuration.
 pub(super) struct AlertingSources {
     urls: Vec<String>,
-    file: Option<RulesFile<AlertingFile>>,
+    file: Option<WatchedFile<AlertingContent>>,
 }
 
 impl AlertingSources {
@@ -43,7 +43,7 @@ impl AlertingSources {
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         let urls = settings.alertmanager.clone();
         with_urls(Config::default(), &urls)?;
-        Ok(Self { file: RulesFile::open(&settings.alerting_config)?, urls })
+        Ok(Self { file: WatchedFile::open(&settings.alerting_config)?, urls })
     }
 
     /// Returns whether a URL or a configuration file is set.
@@ -52,21 +52,30 @@ impl AlertingSources {
     }
 
     /// Applies the configuration now and after each change of the file.
-    pub(super) fn follow(self, process: &mut Process, ruler: Ruler, sender: Sender, external_url: String) {
+    pub(super) fn watch(
+        self,
+        process: &mut ProcessContext,
+        ruler: Ruler,
+        sender: AlertSender,
+        external_url: String,
+    ) {
         let Self { urls, file } = self;
         let apply = move |config: Config| {
-            ruler.introduce(&external_url, config.external_labels());
+            ruler.set_external_url_and_labels(&external_url, config.external_labels());
             match with_urls(config, &urls) {
                 Ok(config) => sender.apply(config),
                 // Not expected, because the URLs were validated at startup.
                 Err(error) => {
-                    tracing::error!(error = format!("{error:#}"), "alerts go where they went before")
+                    tracing::error!(
+                        error = format!("{error:#}"),
+                        "cannot apply the alerting configuration; keeping the previous Alertmanagers"
+                    )
                 }
             }
         };
         match file {
             Some(file) => {
-                file.follow(process, "tricord_alerting_config_last_reload_successful", apply);
+                file.watch(process, "tricord_alerting_config_last_reload_successful", apply);
             }
             None => apply(Config::default()),
         }

@@ -5,79 +5,86 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tricord_ingester::{Decoded, Ingester};
+use tricord_ingester::{DecodedRequest, Ingester};
 use tricord_model::{Batch, Labels, Sample, SeriesBatch, Tenant};
-use tricord_promql::value::{Grid, QueryValue};
+use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_proxy::Proxy;
-use tricord_proxy_engine::alert_evidence::{FoundTrace, newest_lines, newest_traces};
+use tricord_proxy_engine::alert_evidence::{EvidenceTrace, find_newest_lines, find_newest_traces};
 use tricord_proxy_engine::{Error, rules};
-use tricord_ruler::{Failure, Queries, Store, Trace};
-use tricord_rules::{Expression, Language};
+use tricord_ruler::{BackendError, QueryBackend, SampleWriter, TraceMatch};
+use tricord_rules::{QueryLanguage, RuleExpression};
 
 /// Runs the ruler's queries in the proxy's query engine.
-pub(super) struct Answers(pub(super) Proxy);
+pub(super) struct ProxyQueryBackend(pub(super) Proxy);
 
 #[async_trait::async_trait]
-impl Queries for Answers {
-    async fn ask(
+impl QueryBackend for ProxyQueryBackend {
+    async fn evaluate_query(
         &self,
         tenants: &[Tenant],
-        expression: &Expression,
-        grid: Grid,
-    ) -> Result<QueryValue, Failure> {
+        expression: &RuleExpression,
+        grid: EvalGrid,
+    ) -> Result<QueryValue, BackendError> {
         let (engine, text) = (self.0.engine(), expression.text());
-        let answer = match (expression.language(), expression.promql()) {
-            (Language::LogQl, _) => rules::logql(engine, tenants, text, grid).await,
-            (Language::TraceQl, _) => rules::traceql(engine, tenants, text, grid).await,
-            (Language::PromQl, Some(expr)) => rules::promql(engine, tenants, expr, text, grid).await,
-            (Language::PromQl, None) => Err(Error::Internal("an expression without its tree".to_owned())),
+        let result = match (expression.language(), expression.promql()) {
+            (QueryLanguage::LogQl, _) => rules::evaluate_logql(engine, tenants, text, grid).await,
+            (QueryLanguage::TraceQl, _) => rules::evaluate_traceql(engine, tenants, text, grid).await,
+            (QueryLanguage::PromQl, Some(expr)) => {
+                rules::evaluate_promql(engine, tenants, expr, text, grid).await
+            }
+            (QueryLanguage::PromQl, None) => {
+                Err(Error::Internal("PromQL expression has no syntax tree".to_owned()))
+            }
         };
-        answer.map_err(failure)
+        result.map_err(classify_error)
     }
 
-    async fn traces(
+    async fn search_traces(
         &self,
         tenants: &[Tenant],
         query: &str,
         time_ms: Range<i64>,
         limit: u32,
-    ) -> Result<Vec<Trace>, Failure> {
-        let found = newest_traces(self.0.engine(), tenants, query, time_ms, limit).await.map_err(failure)?;
-        let trace = |FoundTrace { id, duration_ms, attributes }| Trace { id, duration_ms, attributes };
-        Ok(found.into_iter().map(trace).collect())
+    ) -> Result<Vec<TraceMatch>, BackendError> {
+        let traces = find_newest_traces(self.0.engine(), tenants, query, time_ms, limit)
+            .await
+            .map_err(classify_error)?;
+        let trace =
+            |EvidenceTrace { id, duration_ms, attributes }| TraceMatch { id, duration_ms, attributes };
+        Ok(traces.into_iter().map(trace).collect())
     }
 
-    async fn lines(
+    async fn search_logs(
         &self,
         tenants: &[Tenant],
         query: &str,
         time_ms: Range<i64>,
         limit: u32,
-    ) -> Result<Vec<String>, Failure> {
-        newest_lines(self.0.engine(), tenants, query, time_ms, limit).await.map_err(failure)
+    ) -> Result<Vec<String>, BackendError> {
+        find_newest_lines(self.0.engine(), tenants, query, time_ms, limit).await.map_err(classify_error)
     }
 }
 
-fn failure(error: Error) -> Failure {
+fn classify_error(error: Error) -> BackendError {
     match &error {
         // An internal error may be transient, for example from a node that is crashing, or may be a bug.
-        Error::Timeout(_) | Error::Internal(_) => Failure::Slow(error.to_string()),
-        Error::Canceled(_) => Failure::Passing(error.to_string()),
-        _ if error.retryable() => Failure::Passing(error.to_string()),
-        _ => Failure::Lasting(error.to_string()),
+        Error::Timeout(_) | Error::Internal(_) => BackendError::Timeout(error.to_string()),
+        Error::Canceled(_) => BackendError::Transient(error.to_string()),
+        _ if error.retryable() => BackendError::Transient(error.to_string()),
+        _ => BackendError::Permanent(error.to_string()),
     }
 }
 
 /// Writes the ruler's samples through the ingester.
-pub(super) struct Results(pub(super) Arc<Ingester>);
+pub(super) struct IngesterResultWriter(pub(super) Arc<Ingester>);
 
 #[async_trait::async_trait]
-impl Store for Results {
+impl SampleWriter for IngesterResultWriter {
     async fn write(
         &self,
         tenant: &Tenant,
         samples: Vec<(Labels, Sample)>,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>, BackendError> {
         let mut series: BTreeMap<Labels, Vec<Sample>> = BTreeMap::new();
         for (labels, sample) in samples {
             series.entry(labels).or_default().push(sample);
@@ -89,15 +96,16 @@ impl Store for Results {
             delta: false,
         });
         let batch = Batch { series: series.collect(), ..Batch::default() };
-        let written = self.0.write(tenant, Decoded { batch, ..Decoded::default() }, "rules").await;
-        let rejected = written
+        let result =
+            self.0.write(tenant, DecodedRequest { batch, ..DecodedRequest::default() }, "rules").await;
+        let rejected = result
             .map_err(|error| match error.retryable() {
-                true => Failure::Passing(error.to_string()),
-                false => Failure::Lasting(error.to_string()),
+                true => BackendError::Transient(error.to_string()),
+                false => BackendError::Permanent(error.to_string()),
             })?
             .rejected;
-        Ok(rejected.fails().then(|| match rejected.reasons.is_empty() {
-            true => format!("{} samples were refused", rejected.samples),
+        Ok(rejected.is_failure().then(|| match rejected.reasons.is_empty() {
+            true => format!("{} samples were rejected", rejected.samples),
             false => rejected.reasons.join("; "),
         }))
     }

@@ -1,50 +1,50 @@
 //! Forty queries from three dashboards of the simulated fleet, with the ranges and steps that Grafana would
 //! send. The `traffic` module runs them.
 
-use crate::queries::Query;
+use crate::queries::MetricsQuery;
 
-use Shown::{Graph, Now, Stat};
+use PanelKind::{Graph, Instant, Stat};
 
 /// A panel's visualization, which determines the query step.
 #[derive(Clone, Copy)]
-enum Shown {
+enum PanelKind {
     /// A graph of half the screen width, with about 1,000 points. The step is at least the scrape interval.
     Graph,
     /// A single value with a sparkline of about 100 points.
     Stat,
     /// A gauge or table, which uses an instant query.
-    Now,
+    Instant,
 }
 
 /// A panel's title, kind and query. In the query, `$host` is replaced with one host's matchers, `$rate` with
 /// Grafana's `$__rate_interval`, and `$range` with the dashboard's range.
-type Panel = (&'static str, Shown, &'static str);
+type DashboardPanel = (&'static str, PanelKind, &'static str);
 
 /// A dashboard's time range and the steps that Grafana chooses for it, in seconds.
-struct Range {
+struct DashboardRange {
     length: i64,
     graph_step: i64,
     stat_step: i64,
 }
 
-const HOUR: Range = Range { length: 3_600, graph_step: 15, stat_step: 30 };
-const SIX_HOURS: Range = Range { length: 21_600, graph_step: 20, stat_step: 300 };
-const SCRAPE_S: i64 = 15;
+const HOUR: DashboardRange = DashboardRange { length: 3_600, graph_step: 15, stat_step: 30 };
+const SIX_HOURS: DashboardRange = DashboardRange { length: 21_600, graph_step: 20, stat_step: 300 };
+const SCRAPE_INTERVAL_S: i64 = 15;
 
-const HOST: [Panel; 16] = [
-    ("host: processors", Now, "count(count by (cpu) (node_cpu_seconds_total{$host}))"),
-    ("host: uptime", Now, "time() - node_boot_time_seconds{$host}"),
-    ("host: busy", Now, r#"1 - avg(rate(node_cpu_seconds_total{$host,mode="idle"}[$rate]))"#),
+const HOST_PANELS: [DashboardPanel; 16] = [
+    ("host: CPU cores", Instant, "count(count by (cpu) (node_cpu_seconds_total{$host}))"),
+    ("host: uptime", Instant, "time() - node_boot_time_seconds{$host}"),
+    ("host: busy", Instant, r#"1 - avg(rate(node_cpu_seconds_total{$host,mode="idle"}[$rate]))"#),
     (
         "host: memory in use",
         Stat,
         "1 - node_memory_MemAvailable_bytes{$host} / node_memory_MemTotal_bytes{$host}",
     ),
-    ("host: processors by mode", Graph, "avg by (mode) (rate(node_cpu_seconds_total{$host}[$rate]))"),
-    ("host: waiting for disks", Graph, r#"avg(irate(node_cpu_seconds_total{$host,mode="iowait"}[$rate]))"#),
+    ("host: CPU by mode", Graph, "avg by (mode) (rate(node_cpu_seconds_total{$host}[$rate]))"),
+    ("host: I/O wait", Graph, r#"avg(irate(node_cpu_seconds_total{$host,mode="iowait"}[$rate]))"#),
     ("host: load", Graph, "node_load1{$host}"),
     (
-        "host: memory of programs",
+        "host: application memory",
         Graph,
         "node_memory_MemTotal_bytes{$host} - node_memory_MemFree_bytes{$host} - node_memory_Cached_bytes{$host}",
     ),
@@ -70,28 +70,28 @@ const HOST: [Panel; 16] = [
     ("host: context switches", Graph, "rate(node_context_switches_total{$host}[$rate])"),
 ];
 
-const FLEET: [Panel; 12] = [
-    ("fleet: hosts up", Now, r#"count(up{job="node"} > 0)"#),
-    ("fleet: memory", Now, "sum(node_memory_MemTotal_bytes)"),
+const FLEET_PANELS: [DashboardPanel; 12] = [
+    ("fleet: hosts up", Instant, r#"count(up{job="node"} > 0)"#),
+    ("fleet: memory", Instant, "sum(node_memory_MemTotal_bytes)"),
     (
         "fleet: fullest file systems",
-        Now,
+        Instant,
         "bottomk(10, node_filesystem_avail_bytes / node_filesystem_size_bytes)",
     ),
     (
-        "fleet: space in a day",
-        Now,
+        "fleet: predicted free space",
+        Instant,
         r#"predict_linear(node_filesystem_avail_bytes{mountpoint="/"}[$range], 86400)"#,
     ),
     ("fleet: busy", Stat, r#"1 - avg(rate(node_cpu_seconds_total{mode="idle"}[$rate]))"#),
-    ("fleet: processors by mode", Graph, "sum by (mode) (rate(node_cpu_seconds_total[$rate]))"),
+    ("fleet: CPU by mode", Graph, "sum by (mode) (rate(node_cpu_seconds_total[$rate]))"),
     (
         "fleet: busy by host",
         Graph,
         r#"1 - avg by (instance) (rate(node_cpu_seconds_total{mode="idle"}[$rate]))"#,
     ),
     (
-        "fleet: load per processor",
+        "fleet: load per core",
         Graph,
         r#"node_load5 / on (instance) count by (instance) (node_cpu_seconds_total{mode="idle"})"#,
     ),
@@ -107,8 +107,8 @@ const FLEET: [Panel; 12] = [
 
 /// `$http` is replaced with the histogram's name. The fleet has no status codes, so slow requests take the
 /// role of errors.
-const SERVICE: [Panel; 12] = [
-    ("service: requests in all", Now, "sum by (handler) (increase($http_count[$range]))"),
+const SERVICE_PANELS: [DashboardPanel; 12] = [
+    ("service: total requests", Instant, "sum by (handler) (increase($http_count[$range]))"),
     ("service: requests", Stat, "sum(rate($http_count[$rate]))"),
     (
         "service: within objective",
@@ -143,34 +143,35 @@ const SERVICE: [Panel; 12] = [
         "histogram_quantile(0.9, sum by (le, instance) (rate($http_bucket[$rate])))",
     ),
     ("service: heat map", Graph, r#"sum by (le) (increase($http_bucket{handler=~"/api/.*"}[$rate]))"#),
-    ("service: processor by host", Graph, "rate(process_cpu_seconds_total[$rate])"),
+    ("service: CPU by host", Graph, "rate(process_cpu_seconds_total[$rate])"),
 ];
 
 /// Returns the queries of all panels, as Grafana would send them at `end` (Unix seconds).
-pub(super) fn queries(end: i64) -> Vec<Query> {
-    let dashboards: [(&[Panel], &Range); 3] = [(&HOST, &SIX_HOURS), (&FLEET, &SIX_HOURS), (&SERVICE, &HOUR)];
+pub(super) fn build_queries(end: i64) -> Vec<MetricsQuery> {
+    let dashboards: [(&[DashboardPanel], &DashboardRange); 3] =
+        [(&HOST_PANELS, &SIX_HOURS), (&FLEET_PANELS, &SIX_HOURS), (&SERVICE_PANELS, &HOUR)];
     dashboards
         .into_iter()
-        .flat_map(|(panels, range)| panels.iter().map(move |panel| query(*panel, range, end)))
+        .flat_map(|(panels, range)| panels.iter().map(move |panel| panel_query(*panel, range, end)))
         .collect()
 }
 
-fn query((name, shown, text): Panel, range: &Range, end: i64) -> Query {
-    let step = if matches!(shown, Stat) { range.stat_step } else { range.graph_step };
-    let text = text
+fn panel_query((name, kind, expr): DashboardPanel, range: &DashboardRange, end: i64) -> MetricsQuery {
+    let step = if matches!(kind, Stat) { range.stat_step } else { range.graph_step };
+    let expr = expr
         .replace("$host", r#"job="node",instance="host-00003:9100""#)
         .replace("$http", "http_request_duration_seconds")
-        .replace("$rate", &format!("{}s", (step + SCRAPE_S).max(4 * SCRAPE_S)))
+        .replace("$rate", &format!("{}s", (step + SCRAPE_INTERVAL_S).max(4 * SCRAPE_INTERVAL_S)))
         .replace("$range", &format!("{}s", range.length));
     // Grafana aligns a range to its step.
     let aligned = end / step * step;
-    let (path, times) = match shown {
-        Now => ("/api/v1/query", vec![("time", end)]),
+    let (path, times) = match kind {
+        Instant => ("/api/v1/query", vec![("time", end)]),
         Graph | Stat => {
             ("/api/v1/query_range", vec![("start", aligned - range.length), ("end", aligned), ("step", step)])
         }
     };
-    let mut parameters = vec![("query", text)];
+    let mut parameters = vec![("query", expr)];
     parameters.extend(times.into_iter().map(|(name, seconds)| (name, seconds.to_string())));
-    Query { name, path, parameters }
+    MetricsQuery { name, path, parameters }
 }

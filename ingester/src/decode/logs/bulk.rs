@@ -6,13 +6,16 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-use tricord_model::moment;
+use tricord_model::format_timestamp;
 
-use super::super::json::{Json, JsonError, Value, quote};
+use super::super::json::{JsonError, JsonReader, JsonToken, push_quoted};
 use super::document::{MAX_FLATTENED_DEPTH, edit_fields};
 use super::fields::{append_key, oversized_reason};
-use super::time::{rfc3339, since_1970};
-use super::{Fields, Pairs, Recorder, Stream, Text, is_field_or_duplicate, recycled, sort_fields};
+use super::time::{parse_epoch_timestamp, parse_rfc3339};
+use super::{
+    FieldText, LabelPairs, LogStream, RecordCollector, RecordFields, is_field_or_duplicate, recycle_pairs,
+    sort_fields,
+};
 use crate::error::Error;
 
 /// Response size of each action.
@@ -22,7 +25,7 @@ const FAILED_ITEM_BYTES: usize = 128;
 
 /// Assigns roles to the fields of a document, by their flattened names.
 #[derive(Clone, Debug)]
-pub struct Names {
+pub struct FieldMapping {
     /// Candidates for the log line. The first that the document has is used.
     message: Vec<String>,
     /// Candidates for the timestamp.
@@ -35,9 +38,9 @@ pub struct Names {
     ignored: Vec<String>,
 }
 
-impl Default for Names {
+impl Default for FieldMapping {
     fn default() -> Self {
-        let names = |names: &[&str]| names.iter().map(|name| as_metadata(name)).collect();
+        let names = |names: &[&str]| names.iter().map(|name| metadata_name(name)).collect();
         Self {
             message: names(&["message", "log", "msg"]),
             time: names(&["@timestamp"]),
@@ -66,9 +69,9 @@ impl Default for Names {
 }
 
 /// Converts a document key to its metadata name.
-fn as_metadata(name: &str) -> String {
-    let mut fields = Fields::default();
-    let name = fields.made_name(name);
+fn metadata_name(name: &str) -> String {
+    let mut fields = RecordFields::default();
+    let name = fields.sanitize_name_copied(name);
     fields.get(name).to_owned()
 }
 
@@ -78,40 +81,40 @@ fn ignored_names(entry: &str) -> [String; 3] {
     let (path, wildcard) = entry.strip_suffix('*').map_or((entry, ""), |path| (path, "*"));
     let (mut single, mut nested) = (String::new(), String::new());
     append_key(path, false, &mut single);
-    for (at, key) in path.split('.').enumerate() {
-        append_key(key, at > 0, &mut nested);
+    for (index, key) in path.split('.').enumerate() {
+        append_key(key, index > 0, &mut nested);
     }
-    [as_metadata(path), single, nested].map(|name| name + wildcard)
+    [metadata_name(path), single, nested].map(|name| name + wildcard)
 }
 
-impl Names {
+impl FieldMapping {
     /// Applies a query parameter whose value is a comma-separated list of field names. Returns false if the
     /// parameter is unknown.
-    pub fn set(&mut self, what: &str, names: &str) -> bool {
-        let all = || names.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let list = match what {
+    pub fn set_parameter(&mut self, parameter: &str, names: &str) -> bool {
+        let entries = || names.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let list = match parameter {
             "_msg_field" => &mut self.message,
             "_time_field" => &mut self.time,
             "_stream_fields" => {
-                self.has_explicit_stream |= all().next().is_some();
+                self.has_explicit_stream |= entries().next().is_some();
                 &mut self.stream
             }
             "ignore_fields" => {
-                self.ignored = all().flat_map(ignored_names).collect();
+                self.ignored = entries().flat_map(ignored_names).collect();
                 self.ignored.dedup();
                 return true;
             }
             _ => return false,
         };
-        if all().next().is_some() {
-            *list = all().map(as_metadata).collect();
+        if entries().next().is_some() {
+            *list = entries().map(metadata_name).collect();
         }
         true
     }
 
-    fn ignores(&self, name: &str) -> bool {
+    fn is_ignored(&self, name: &str) -> bool {
         self.ignored.iter().any(|ignored| match ignored.strip_suffix('*') {
-            Some(start) => name.starts_with(start),
+            Some(prefix) => name.starts_with(prefix),
             None => is_field_or_duplicate(name, ignored),
         })
     }
@@ -122,32 +125,34 @@ impl Names {
         if self.ignored.is_empty() || !json.contains('{') {
             return None;
         }
-        let edited = edit_fields(json, outer, &mut |name, _| self.ignores(name).then(String::new));
+        let edited = edit_fields(json, outer, &mut |name, _| self.is_ignored(name).then(String::new));
         edited.is_changed.then_some(edited.text)
     }
 }
 
 /// The result of each bulk action: the record's timestamp in milliseconds, or the rejection reason.
 #[derive(Debug, Default)]
-pub struct Items(Vec<(&'static str, Result<i64, Cow<'static, str>>)>);
+pub struct ItemResults(Vec<(&'static str, Result<i64, Cow<'static, str>>)>);
 
-impl Items {
+impl ItemResults {
     /// Renders the response body. If `accepted` is set, records with timestamps outside it are reported as
     /// rejected by the shards.
     ///
     /// Some clients search the body as text, so it has no whitespace between tokens, and `errors` directly
     /// precedes `items`.
     #[must_use]
-    pub fn answer(&self, accepted: Option<&RangeInclusive<i64>>) -> String {
+    pub fn to_response_body(&self, accepted: Option<&RangeInclusive<i64>>) -> String {
         let (mut items, mut has_errors) = (String::new(), false);
         for (action, result) in &self.0 {
             items.push_str(if items.is_empty() { "{\"" } else { ",{\"" });
             items.push_str(action);
-            let refused = match result {
-                Ok(time_ms) => accepted.and_then(|accepted| refused(*time_ms, accepted)).map(Cow::Owned),
+            let rejection = match result {
+                Ok(time_ms) => {
+                    accepted.and_then(|accepted| timestamp_rejection(*time_ms, accepted)).map(Cow::Owned)
+                }
                 Err(reason) => Some(Cow::Borrowed(&**reason)),
             };
-            let Some(reason) = refused else {
+            let Some(reason) = rejection else {
                 items.push_str("\":{\"status\":201}}");
                 continue;
             };
@@ -155,7 +160,7 @@ impl Items {
             items.push_str(
                 "\":{\"status\":400,\"error\":{\"type\":\"document_parsing_exception\",\"reason\":",
             );
-            quote(&reason, &mut items);
+            push_quoted(&reason, &mut items);
             items.push_str("}}}");
         }
         format!("{{\"took\":1,\"errors\":{has_errors},\"items\":[{items}]}}")
@@ -163,14 +168,17 @@ impl Items {
 }
 
 /// Returns the rejection reason for a timestamp outside `accepted`.
-fn refused(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<String> {
+fn timestamp_rejection(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<String> {
     if accepted.contains(&time_ms) {
         return None;
     }
-    let (time, first, last) = (moment(time_ms), moment(*accepted.start()), moment(*accepted.end()));
+    let (time, first, last) =
+        (format_timestamp(time_ms), format_timestamp(*accepted.start()), format_timestamp(*accepted.end()));
     Some(match time_ms < *accepted.start() {
-        true => format!("time {time} is before {first}, where retention ends"),
-        false => format!("time {time} is after {last}: is a clock wrong?"),
+        true => format!("timestamp {time} is before the retention horizon {first}"),
+        false => {
+            format!("timestamp {time} is after the latest accepted time {last}; check the client's clock")
+        }
     })
 }
 
@@ -179,115 +187,126 @@ fn refused(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<String> {
 /// # Errors
 /// [`Error::Invalid`] if an action line is malformed or its document is missing, because the remaining lines
 /// then cannot be interpreted. [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode(body: &str, names: &Names, out: &mut Recorder<'_>, items: &mut Items) -> Result<(), Error> {
+pub fn decode(
+    body: &str,
+    mapping: &FieldMapping,
+    collector: &mut RecordCollector<'_>,
+    items: &mut ItemResults,
+) -> Result<(), Error> {
     let mut lines = body.split('\n').map(str::trim).filter(|line| !line.is_empty());
-    let (mut fields, mut pairs) = (Fields::default(), Vec::new());
+    let (mut fields, mut pairs) = (RecordFields::default(), Vec::new());
     while let Some(line) = lines.next() {
-        out.allowance.charge(ITEM_BYTES)?;
-        let action = action(line)?;
+        collector.budget.charge(ITEM_BYTES)?;
+        let action = parse_action(line)?;
         if action == "delete" {
-            out.allowance.charge(FAILED_ITEM_BYTES)?;
-            items.0.push((action, Err("log records are not deleted one by one".into())));
+            collector.budget.charge(FAILED_ITEM_BYTES)?;
+            items.0.push((action, Err("deleting individual log records is not supported".into())));
             continue;
         }
         let document = lines.next().ok_or_else(|| {
-            Error::Invalid(format!("body ends behind the action {action:?}: a document is expected"))
+            Error::Invalid(format!("body ends after action {action:?}; expected a document line"))
         })?;
         if action == "update" {
-            const REASON: &str = "log records are never updated: use create or index";
-            out.allowance.charge(FAILED_ITEM_BYTES)?;
-            out.refuse(1, REASON);
+            const REASON: &str = "updating log records is not supported; use create or index";
+            collector.budget.charge(FAILED_ITEM_BYTES)?;
+            collector.reject(1, REASON);
             items.0.push((action, Err(REASON.into())));
             continue;
         }
         fields.clear();
         let mut duplicate_names = Vec::new();
-        let mut parts = recycled(std::mem::take(&mut pairs));
-        let flattened = flatten(document, names, &mut fields);
-        let is_within_limit = out.charge_fields(&fields)?;
+        let mut record_pairs = recycle_pairs(std::mem::take(&mut pairs));
+        let flattened = flatten_document(document, mapping, &mut fields);
+        let is_within_limit = collector.charge_fields(&fields)?;
         let result = match flattened {
             Ok(()) if is_within_limit => {
-                fields.push_to(&mut parts);
-                sort_fields(&mut parts, &mut duplicate_names);
-                record(document, names, &mut parts, out)?
+                fields.append_to(&mut record_pairs);
+                sort_fields(&mut record_pairs, &mut duplicate_names);
+                push_bulk_document(document, mapping, &mut record_pairs, collector)?
             }
             Ok(()) => Err(oversized_reason()),
             Err(reason) => Err(reason),
         };
         match result {
             Ok(Some(time_ns)) => items.0.push((action, Ok(time_ns.div_euclid(1_000_000)))),
-            Ok(None) => items.0.push((action, Err("the document passes a limit of its tenant".into()))),
+            Ok(None) => items.0.push((action, Err("document exceeds a tenant limit".into()))),
             Err(reason) => {
                 // The reason is kept for the item and copied into the response.
-                out.allowance.charge(FAILED_ITEM_BYTES + 2 * reason.len())?;
-                out.refuse(1, &*reason);
+                collector.budget.charge(FAILED_ITEM_BYTES + 2 * reason.len())?;
+                collector.reject(1, &*reason);
                 items.0.push((action, Err(reason.into())));
             }
         }
-        pairs = recycled(parts);
+        pairs = recycle_pairs(record_pairs);
     }
     Ok(())
 }
 
 /// Parses an action line and returns the action's name.
-fn action(line: &str) -> Result<&'static str, Error> {
-    let mut json = Json::new(line);
+fn parse_action(line: &str) -> Result<&'static str, Error> {
+    let mut json = JsonReader::new(line);
     let mut is_first = true;
-    let name = match json.value()? {
-        Value::Object => json.member(&mut is_first)?.map(|name| name.text()),
+    let name = match json.next_token()? {
+        JsonToken::Object => json.next_member(&mut is_first)?.map(|name| name.unescape()),
         _ => None,
     };
     let known =
         ["create", "index", "update", "delete"].into_iter().find(|known| name.as_deref() == Some(known));
     known.ok_or_else(|| {
-        let line = super::short(line);
-        Error::Invalid(format!("a line with an action (create, index) is expected, not {line:?}"))
+        let line = super::truncate_for_message(line);
+        Error::Invalid(format!("expected an action line (create or index), got {line:?}"))
     })
 }
 
 /// Flattens a document into `fields`.
-fn flatten<'a>(document: &'a str, names: &Names, fields: &mut Fields<'a>) -> Result<(), String> {
-    let mut json = Json::new(document);
-    let wrong = |error: JsonError| format!("the document is not valid JSON: {error}");
-    if json.value().map_err(wrong)? != Value::Object {
-        return Err("the document is no object".to_owned());
+fn flatten_document<'a>(
+    document: &'a str,
+    mapping: &FieldMapping,
+    fields: &mut RecordFields<'a>,
+) -> Result<(), String> {
+    let mut json = JsonReader::new(document);
+    let invalid_json = |error: JsonError| format!("document is not valid JSON: {error}");
+    if json.next_token().map_err(invalid_json)? != JsonToken::Object {
+        return Err("document is not a JSON object".to_owned());
     }
-    members(&mut json, None, MAX_FLATTENED_DEPTH, names, fields).and_then(|()| json.end()).map_err(wrong)
+    flatten_members(&mut json, None, MAX_FLATTENED_DEPTH, mapping, fields)
+        .and_then(|()| json.expect_end())
+        .map_err(invalid_json)
 }
 
-fn members<'a>(
-    json: &mut Json<'a>,
-    outer: Option<Text<'a>>,
+fn flatten_members<'a>(
+    json: &mut JsonReader<'a>,
+    outer: Option<FieldText<'a>>,
     depth: u32,
-    names: &Names,
-    fields: &mut Fields<'a>,
+    mapping: &FieldMapping,
+    fields: &mut RecordFields<'a>,
 ) -> Result<(), JsonError> {
     let mut is_first = true;
-    while let Some(key) = json.member(&mut is_first)? {
-        let name = match (outer, key.plain()) {
-            (Some(outer), _) => fields.inner_name(outer, &key.text()),
-            (None, Some(key)) => fields.name(key),
-            (None, None) => fields.made_name(&key.text()),
+    while let Some(key) = json.next_member(&mut is_first)? {
+        let name = match (outer, key.as_unescaped()) {
+            (Some(outer), _) => fields.nested_name(outer, &key.unescape()),
+            (None, Some(key)) => fields.sanitize_name(key),
+            (None, None) => fields.sanitize_name_copied(&key.unescape()),
         };
         let start = *json;
-        let value = match json.value()? {
-            Value::Null => continue,
-            Value::Bool(value) => Text::Sent(if value { "true" } else { "false" }),
-            Value::Number(number) => Text::Sent(number),
-            Value::Text(text) => match text.plain() {
-                Some(text) => Text::Sent(text),
-                None => fields.make(|out| text.push_to(out)),
+        let value = match json.next_token()? {
+            JsonToken::Null => continue,
+            JsonToken::Bool(value) => FieldText::Borrowed(if value { "true" } else { "false" }),
+            JsonToken::Number(number) => FieldText::Borrowed(number),
+            JsonToken::String(text) => match text.as_unescaped() {
+                Some(text) => FieldText::Borrowed(text),
+                None => fields.write_text(|out| text.unescape_into(out)),
             },
-            Value::Object if depth > 0 => {
-                members(json, Some(name), depth - 1, names, fields)?;
+            JsonToken::Object if depth > 0 => {
+                flatten_members(json, Some(name), depth - 1, mapping, fields)?;
                 continue;
             }
-            Value::Object | Value::List => {
+            JsonToken::Object | JsonToken::Array => {
                 *json = start;
-                let nested = json.skip()?;
-                match names.without_ignored(nested, Some(fields.get(name))) {
-                    Some(edited) => fields.make(|out| out.push_str(&edited)),
-                    None => Text::Sent(nested),
+                let nested = json.skip_value()?;
+                match mapping.without_ignored(nested, Some(fields.get(name))) {
+                    Some(edited) => fields.write_text(|out| out.push_str(&edited)),
+                    None => FieldText::Borrowed(nested),
                 }
             }
         };
@@ -299,46 +318,46 @@ fn members<'a>(
 /// Converts a flattened document to a record and passes it to the collector. The inner result is the record's
 /// timestamp, `None` if the sink rejected the record because of a limit, or the reason why the document is
 /// invalid.
-fn record(
+fn push_bulk_document(
     document: &str,
-    names: &Names,
-    pairs: &mut Pairs<'_>,
-    out: &mut Recorder<'_>,
+    mapping: &FieldMapping,
+    pairs: &mut LabelPairs<'_>,
+    collector: &mut RecordCollector<'_>,
 ) -> Result<Result<Option<i64>, String>, Error> {
-    let mut take = |candidates: &[String], excluded: &[String]| {
+    let mut take_first = |candidates: &[String], excluded: &[String]| {
         candidates.iter().filter(|name| !excluded.contains(name)).find_map(|name| {
-            let at = pairs.binary_search_by(|(known, _)| (*known).cmp(name)).ok()?;
-            Some(pairs.remove(at).1)
+            let index = pairs.binary_search_by(|(field, _)| (*field).cmp(name)).ok()?;
+            Some(pairs.remove(index).1)
         })
     };
     // A wildcard does not exclude the message, so that `ignore_fields=*` drops the metadata but not the text.
-    let (message, time) = (take(&names.message, &names.ignored), take(&names.time, &[]));
+    let (message, time) = (take_first(&mapping.message, &mapping.ignored), take_first(&mapping.time, &[]));
     let time_ns = match time {
-        None => out.now_ns,
-        Some(time) => match rfc3339(time).or_else(|| since_1970(time)) {
+        None => collector.now_ns,
+        Some(time) => match parse_rfc3339(time).or_else(|| parse_epoch_timestamp(time)) {
             Some(time_ns) => time_ns,
-            None => return Ok(Err(format!("{:?} is no time", super::short(time)))),
+            None => return Ok(Err(format!("invalid timestamp {:?}", super::truncate_for_message(time)))),
         },
     };
     let mut labels = Vec::new();
     pairs.retain(|pair| {
-        let is_label = names.stream.iter().any(|name| name == pair.0);
-        let is_kept = !names.ignores(pair.0);
-        if is_label && (is_kept || names.has_explicit_stream) {
+        let is_label = mapping.stream.iter().any(|name| name == pair.0);
+        let is_kept = !mapping.is_ignored(pair.0);
+        if is_label && (is_kept || mapping.has_explicit_stream) {
             labels.push(*pair);
         }
         !is_label && is_kept
     });
-    let stream = match Stream::new(labels) {
+    let stream = match LogStream::new(labels) {
         Ok(stream) => stream,
         Err(reason) => return Ok(Err(reason)),
     };
-    let is_taken = match message {
-        Some(message) => out.record(&stream, time_ns, message, pairs, &Fields::default())?,
+    let is_accepted = match message {
+        Some(message) => collector.push_record(&stream, time_ns, message, pairs, &RecordFields::default())?,
         None => {
-            let edited = names.without_ignored(document, None);
-            out.record_document(&stream, time_ns, edited.as_deref().unwrap_or(document))?
+            let edited = mapping.without_ignored(document, None);
+            collector.push_document(&stream, time_ns, edited.as_deref().unwrap_or(document))?
         }
     };
-    Ok(Ok(is_taken.then_some(time_ns)))
+    Ok(Ok(is_accepted.then_some(time_ns)))
 }

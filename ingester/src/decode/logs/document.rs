@@ -1,7 +1,7 @@
 //! Edits fields inside JSON text that is stored without flattening, so that `ignore_fields` and masks also
 //! apply to it.
 
-use super::super::json::{Json, JsonError, Value, quote};
+use super::super::json::{JsonError, JsonReader, JsonToken, push_quoted};
 use super::fields::append_key;
 
 /// Objects are flattened into fields up to this depth. Deeper objects stay JSON.
@@ -38,12 +38,16 @@ pub(crate) fn edit_fields<'a>(
         is_changed: false,
         checkpoint: (0, 0),
     };
-    let mut json = Json::new(source);
+    let mut json = JsonReader::new(source);
     let mut unparsed = "";
-    if editor.copy_value(&mut json, u32::from(outer.is_some()), edit).and_then(|()| json.end()).is_err() {
-        let (read, written) = editor.checkpoint;
-        editor.out.truncate(written);
-        unparsed = &source[read..];
+    if editor
+        .copy_value(&mut json, u32::from(outer.is_some()), edit)
+        .and_then(|()| json.expect_end())
+        .is_err()
+    {
+        let (source_offset, out_offset) = editor.checkpoint;
+        editor.out.truncate(out_offset);
+        unparsed = &source[source_offset..];
     }
     EditedJson { text: editor.out, is_changed: editor.is_changed, unparsed }
 }
@@ -61,22 +65,22 @@ struct JsonEditor<'a> {
 impl<'a> JsonEditor<'a> {
     fn copy_value(
         &mut self,
-        json: &mut Json<'a>,
+        json: &mut JsonReader<'a>,
         depth: u32,
         edit: &mut FieldEdit<'_>,
     ) -> Result<(), JsonError> {
         let (start, mut is_first) = (*json, true);
-        match json.value()? {
-            Value::Object if depth < MAX_DEPTH => {
+        match json.next_token()? {
+            JsonToken::Object if depth < MAX_DEPTH => {
                 self.out.push('{');
-                while let Some(key) = json.member(&mut is_first)? {
-                    self.copy_member(&key.text(), json, depth, edit)?;
+                while let Some(key) = json.next_member(&mut is_first)? {
+                    self.copy_member(&key.unescape(), json, depth, edit)?;
                 }
                 self.out.push('}');
             }
-            Value::List if depth < MAX_DEPTH => {
+            JsonToken::Array if depth < MAX_DEPTH => {
                 self.out.push('[');
-                while json.element(&mut is_first)? {
+                while json.next_element(&mut is_first)? {
                     self.push_separator();
                     self.copy_value(json, depth + 1, edit)?;
                 }
@@ -84,7 +88,7 @@ impl<'a> JsonEditor<'a> {
             }
             _ => {
                 *json = start;
-                let raw = json.skip()?;
+                let raw = json.skip_value()?;
                 self.out.push_str(raw);
                 self.set_checkpoint(raw);
             }
@@ -95,27 +99,27 @@ impl<'a> JsonEditor<'a> {
     fn copy_member(
         &mut self,
         key: &str,
-        json: &mut Json<'a>,
+        json: &mut JsonReader<'a>,
         depth: u32,
         edit: &mut FieldEdit<'_>,
     ) -> Result<(), JsonError> {
         let outer_len = self.name.len();
         append_key(key, depth > 0, &mut self.name);
         let mut lookahead = *json;
-        let replacement = match lookahead.value()? {
-            Value::Null => None,
-            Value::Object if depth < MAX_FLATTENED_DEPTH => None,
-            Value::Text(text) => edit(&self.name, &text.text()),
+        let replacement = match lookahead.next_token()? {
+            JsonToken::Null => None,
+            JsonToken::Object if depth < MAX_FLATTENED_DEPTH => None,
+            JsonToken::String(text) => edit(&self.name, &text.unescape()),
             _ => {
                 lookahead = *json;
-                edit(&self.name, lookahead.skip()?)
+                edit(&self.name, lookahead.skip_value()?)
             }
         };
         if let Some(value) = replacement {
-            let raw = json.skip()?;
+            let raw = json.skip_value()?;
             if !value.is_empty() {
                 self.push_key(key);
-                quote(&value, &mut self.out);
+                push_quoted(&value, &mut self.out);
             }
             self.is_changed = true;
             self.set_checkpoint(raw);
@@ -135,7 +139,7 @@ impl<'a> JsonEditor<'a> {
 
     fn push_key(&mut self, key: &str) {
         self.push_separator();
-        quote(key, &mut self.out);
+        push_quoted(key, &mut self.out);
         self.out.push(':');
     }
 

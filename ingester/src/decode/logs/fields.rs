@@ -4,46 +4,49 @@
 use std::collections::HashSet;
 use std::fmt::Write;
 
-use super::Pairs;
+use super::LabelPairs;
 
 /// Memory limit for the fields of one record. Flattening repeats an outer key in every nested name, so the
 /// size of the input does not bound this memory.
-const MAX_BYTES: usize = 16 << 20;
+const MAX_RECORD_FIELD_BYTES: usize = 16 << 20;
 /// Memory that a field uses in addition to its name and value, including the copies made for sorting.
-const FIELD_BYTES: usize = 128;
+const FIELD_OVERHEAD_BYTES: usize = 128;
 /// Maximum number of fields in a record, or of labels in a stream.
-pub(super) const MAX_FIELDS: usize = MAX_BYTES / FIELD_BYTES;
+pub(super) const MAX_FIELDS: usize = MAX_RECORD_FIELD_BYTES / FIELD_OVERHEAD_BYTES;
 
 /// Returns the rejection reason for fields that exceed the memory limit.
 pub(super) fn oversized_reason() -> String {
-    format!("log fields exceed {} MiB after flattening; send fewer fields or shorter keys", MAX_BYTES >> 20)
+    format!(
+        "log fields exceed {} MiB after flattening; send fewer fields or shorter keys",
+        MAX_RECORD_FIELD_BYTES >> 20
+    )
 }
 
 /// A field name, field value or log line.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Text<'a> {
+pub(crate) enum FieldText<'a> {
     /// A slice of the request body, or a constant.
-    Sent(&'a str),
+    Borrowed(&'a str),
     /// Start and end offsets in the buffer of the owning [`RecordFields`].
-    Made(usize, usize),
+    Buffered(usize, usize),
 }
 
 /// The fields of a log record, in input order.
 #[derive(Debug, Default)]
-pub(crate) struct Fields<'a> {
-    made: String,
-    pairs: Vec<(Text<'a>, Text<'a>)>,
+pub(crate) struct RecordFields<'a> {
+    buffer: String,
+    pairs: Vec<(FieldText<'a>, FieldText<'a>)>,
     /// Set when [`MAX_RECORD_FIELD_BYTES`] is exceeded. The fields are then incomplete and must not be
     /// stored.
     is_oversized: bool,
-    /// Keys passed to [`Fields::begin_key`], each with the index of its first pair.
+    /// Keys passed to [`RecordFields::begin_key`], each with the index of its first pair.
     keys: Vec<(&'a str, usize)>,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> RecordFields<'a> {
     /// Removes all fields but keeps the allocations.
     pub(crate) fn clear(&mut self) {
-        self.made.clear();
+        self.buffer.clear();
         self.pairs.clear();
         self.keys.clear();
         self.is_oversized = false;
@@ -62,23 +65,24 @@ impl<'a> Fields<'a> {
     pub(super) fn drop_repeated_keys(&mut self) {
         // Comparing a few keys pairwise is faster than hashing them.
         const MAX_PAIRWISE_KEYS: usize = 32;
-        let is_repeated = |at: usize| self.keys[..at].iter().any(|(key, _)| *key == self.keys[at].0);
+        let is_repeated = |index: usize| self.keys[..index].iter().any(|(key, _)| *key == self.keys[index].0);
         if self.keys.len() <= MAX_PAIRWISE_KEYS && !(1..self.keys.len()).any(is_repeated) {
             return;
         }
-        let (mut seen, mut kept) = (HashSet::new(), Vec::new());
+        let (mut seen, mut retained) = (HashSet::new(), Vec::new());
         while let Some((key, first)) = self.keys.pop() {
             let pairs = self.pairs.drain(first..).rev();
             if seen.insert(key) {
-                kept.extend(pairs);
+                retained.extend(pairs);
             }
         }
-        self.pairs.extend(kept.into_iter().rev());
+        self.pairs.extend(retained.into_iter().rev());
     }
 
     /// Returns whether `bytes` more fit in the memory limit. If not, marks the fields as oversized.
     pub(super) fn try_reserve(&mut self, bytes: usize) -> bool {
-        self.is_oversized |= self.made.len() + self.pairs.len() * FIELD_BYTES + bytes > MAX_BYTES;
+        self.is_oversized |=
+            self.buffer.len() + self.pairs.len() * FIELD_OVERHEAD_BYTES + bytes > MAX_RECORD_FIELD_BYTES;
         !self.is_oversized
     }
 
@@ -89,106 +93,111 @@ impl<'a> Fields<'a> {
 
     /// Returns the size of the names and values that were generated instead of borrowed from the request.
     pub(super) fn generated_bytes(&self) -> usize {
-        self.made.len()
+        self.buffer.len()
     }
 
     /// Clears the fields and returns their allocations for reuse with a different lifetime.
-    pub(crate) fn recycled<'b>(mut self) -> Fields<'b> {
+    pub(crate) fn recycle<'b>(mut self) -> RecordFields<'b> {
         self.clear();
-        let nothing = (Text::Sent(""), Text::Sent(""));
-        let pairs = self.pairs.into_iter().map(|_| nothing).collect();
-        Fields { made: self.made, pairs, is_oversized: false, keys: Vec::new() }
+        let placeholder = (FieldText::Borrowed(""), FieldText::Borrowed(""));
+        let pairs = self.pairs.into_iter().map(|_| placeholder).collect();
+        RecordFields { buffer: self.buffer, pairs, is_oversized: false, keys: Vec::new() }
     }
 
     /// Resolves `text` to a string slice.
-    pub(crate) fn get(&self, text: Text<'a>) -> &str {
+    pub(crate) fn get(&self, text: FieldText<'a>) -> &str {
         match text {
-            Text::Sent(text) => text,
-            Text::Made(from, to) => self.made.get(from..to).unwrap_or_default(),
+            FieldText::Borrowed(text) => text,
+            FieldText::Buffered(from, to) => self.buffer.get(from..to).unwrap_or_default(),
         }
     }
 
     /// Calls `write` to append a string to the buffer, and returns a handle to that string.
-    pub(crate) fn make(&mut self, write: impl FnOnce(&mut String)) -> Text<'a> {
-        let start = self.made.len();
-        write(&mut self.made);
-        Text::Made(start, self.made.len())
+    pub(crate) fn write_text(&mut self, write: impl FnOnce(&mut String)) -> FieldText<'a> {
+        let start = self.buffer.len();
+        write(&mut self.buffer);
+        FieldText::Buffered(start, self.buffer.len())
     }
 
     /// Formats a short value, such as a number, into the buffer.
-    pub(crate) fn show(&mut self, value: impl std::fmt::Display) -> Text<'a> {
+    pub(crate) fn write_display(&mut self, value: impl std::fmt::Display) -> FieldText<'a> {
         // Writing to a String does not fail.
-        self.make(|out| {
+        self.write_text(|out| {
             let _ = write!(out, "{value}");
         })
     }
 
     /// Converts a key to a valid LogQL label name. Valid names are unchanged; in other keys, each run of
     /// non-alphanumeric characters becomes one underscore.
-    pub(crate) fn name(&mut self, key: &'a str) -> Text<'a> {
-        if super::is_name(key) { Text::Sent(key) } else { self.make(|out| push_name(key, out)) }
+    pub(crate) fn sanitize_name(&mut self, key: &'a str) -> FieldText<'a> {
+        if super::is_valid_label_name(key) {
+            FieldText::Borrowed(key)
+        } else {
+            self.write_text(|out| push_name(key, out))
+        }
     }
 
     /// Like [`RecordFields::sanitize_name`], for a key that cannot be borrowed from the body. It is always
     /// sanitized and copied to the buffer.
-    pub(crate) fn made_name(&mut self, key: &str) -> Text<'a> {
-        self.make(|out| push_name(key, out))
+    pub(crate) fn sanitize_name_copied(&mut self, key: &str) -> FieldText<'a> {
+        self.write_text(|out| push_name(key, out))
     }
 
     /// Returns the flattened name of `key` inside the field `outer`.
-    pub(crate) fn inner_name(&mut self, outer: Text<'a>, key: &str) -> Text<'a> {
+    pub(crate) fn nested_name(&mut self, outer: FieldText<'a>, key: &str) -> FieldText<'a> {
         let bytes = self.get(outer).len() + key.len();
         if !self.try_reserve(bytes) {
-            return Text::Sent("");
+            return FieldText::Borrowed("");
         }
-        let Text::Made(from, to) = outer else {
-            let Text::Sent(outer) = outer else { return outer };
-            return self.make(|out| {
+        let FieldText::Buffered(from, to) = outer else {
+            let FieldText::Borrowed(outer) = outer else { return outer };
+            return self.write_text(|out| {
                 out.push_str(outer);
                 out.push('_');
-                push_part(key, out);
+                push_key_part(key, out);
             });
         };
-        let start = self.made.len();
-        self.made.extend_from_within(from..to);
-        self.made.push('_');
-        push_part(key, &mut self.made);
-        Text::Made(start, self.made.len())
+        let start = self.buffer.len();
+        self.buffer.extend_from_within(from..to);
+        self.buffer.push('_');
+        push_key_part(key, &mut self.buffer);
+        FieldText::Buffered(start, self.buffer.len())
     }
 
     /// Adds a field, unless its name or value is empty or the memory limit is reached.
-    pub(crate) fn push(&mut self, name: Text<'a>, value: Text<'a>) {
-        if !self.get(value).is_empty() && !self.get(name).is_empty() && self.try_reserve(FIELD_BYTES) {
+    pub(crate) fn push(&mut self, name: FieldText<'a>, value: FieldText<'a>) {
+        if !self.get(value).is_empty() && !self.get(name).is_empty() && self.try_reserve(FIELD_OVERHEAD_BYTES)
+        {
             self.pairs.push((name, value));
         }
     }
 
     /// Like [`RecordFields::push`], for borrowed strings.
-    pub(crate) fn push_sent(&mut self, name: &'a str, value: &'a str) {
-        self.push(Text::Sent(name), Text::Sent(value));
+    pub(crate) fn push_borrowed(&mut self, name: &'a str, value: &'a str) {
+        self.push(FieldText::Borrowed(name), FieldText::Borrowed(value));
     }
 
     /// Appends all fields to `pairs`.
-    pub(crate) fn push_to<'r>(&'r self, pairs: &mut Pairs<'r>) {
+    pub(crate) fn append_to<'r>(&'r self, pairs: &mut LabelPairs<'r>) {
         pairs.extend(self.pairs.iter().map(|(name, value)| (self.get(*name), self.get(*value))));
     }
 
     /// Returns all fields, sorted and with unique names; see [`super::sort_fields`].
-    pub(crate) fn sorted<'r>(&'r self, duplicate_names: &'r mut Vec<String>) -> Pairs<'r> {
+    pub(crate) fn sorted_pairs<'r>(&'r self, duplicate_names: &'r mut Vec<String>) -> LabelPairs<'r> {
         let mut pairs = Vec::with_capacity(self.pairs.len() + 1);
-        self.push_to(&mut pairs);
+        self.append_to(&mut pairs);
         super::sort_fields(&mut pairs, duplicate_names);
         pairs
     }
 }
 
-/// Appends `key` to the flattened name in `out`, with the same result as [`Fields::name`] for a top-level key
-/// and [`Fields::inner_name`] for a nested key.
+/// Appends `key` to the flattened name in `out`, with the same result as [`RecordFields::sanitize_name`] for
+/// a top-level key and [`RecordFields::nested_name`] for a nested key.
 pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     if is_nested {
         out.push('_');
-        push_part(key, out);
-    } else if super::is_name(key) {
+        push_key_part(key, out);
+    } else if super::is_valid_label_name(key) {
         out.push_str(key);
     } else {
         push_name(key, out);
@@ -199,10 +208,10 @@ fn push_name(key: &str, out: &mut String) {
     if key.starts_with(|c: char| c.is_ascii_digit()) {
         out.push_str("key_");
     }
-    push_part(key, out);
+    push_key_part(key, out);
 }
 
-fn push_part(key: &str, out: &mut String) {
+fn push_key_part(key: &str, out: &mut String) {
     if key.is_ascii() { push_sanitized(key, out) } else { push_sanitized(&escape_non_latin(key), out) }
 }
 
@@ -227,11 +236,11 @@ fn escape_non_latin(key: &str) -> String {
 fn push_sanitized(key: &str, out: &mut String) {
     let mut is_in_run = false;
     for c in key.chars() {
-        let is_fine = c.is_ascii_alphanumeric();
-        if is_fine || !is_in_run {
-            out.push(if is_fine { c } else { '_' });
+        let is_allowed = c.is_ascii_alphanumeric();
+        if is_allowed || !is_in_run {
+            out.push(if is_allowed { c } else { '_' });
         }
-        is_in_run = !is_fine;
+        is_in_run = !is_allowed;
     }
 }
 
@@ -240,10 +249,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_that_can_be_asked_for() {
+    fn sanitizes_keys_into_label_names() {
         let check = |key: &str, expected: &str| {
-            let mut fields = Fields::default();
-            let name = fields.name(key);
+            let mut fields = RecordFields::default();
+            let name = fields.sanitize_name(key);
             assert_eq!(fields.get(name), expected);
         };
         check("http.method", "http_method");
@@ -257,32 +266,32 @@ mod tests {
     }
 
     #[test]
-    fn names_grow_inwards() {
-        let mut fields = Fields::default();
-        let outer = fields.name("k8s");
-        let inner = fields.inner_name(outer, "pod.labels");
-        let innermost = fields.inner_name(inner, "app");
-        let value = fields.show(7);
+    fn joins_nested_keys_with_underscores() {
+        let mut fields = RecordFields::default();
+        let outer = fields.sanitize_name("k8s");
+        let inner = fields.nested_name(outer, "pod.labels");
+        let innermost = fields.nested_name(inner, "app");
+        let value = fields.write_display(7);
         fields.push(innermost, value);
-        fields.push(outer, Text::Sent(""));
-        fields.push_sent("a", "1");
-        fields.push_sent("a", "2");
+        fields.push(outer, FieldText::Borrowed(""));
+        fields.push_borrowed("a", "1");
+        fields.push_borrowed("a", "2");
         assert_eq!(
-            fields.sorted(&mut Vec::new()),
+            fields.sorted_pairs(&mut Vec::new()),
             [("a", "2"), ("a_dup1", "1"), ("k8s_pod_labels_app", "7")]
         );
         fields.clear();
-        assert_eq!(fields.sorted(&mut Vec::new()), []);
+        assert_eq!(fields.sorted_pairs(&mut Vec::new()), []);
     }
 
     #[test]
     fn nested_names_stop_growing_at_the_memory_limit() {
         let key = "k".repeat(1 << 20);
-        let mut fields = Fields::default();
+        let mut fields = RecordFields::default();
         for _ in 0..100 {
-            fields.inner_name(Text::Sent(&key), "a");
+            fields.nested_name(FieldText::Borrowed(&key), "a");
         }
-        assert!(fields.is_oversized() && fields.generated_bytes() <= MAX_BYTES);
+        assert!(fields.is_oversized() && fields.generated_bytes() <= MAX_RECORD_FIELD_BYTES);
         fields.clear();
         assert!(!fields.is_oversized());
     }

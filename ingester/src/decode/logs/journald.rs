@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Fields, Recorder, Stream, Text, syslog};
+use super::{FieldText, LogStream, RecordCollector, RecordFields, syslog};
 use crate::error::Error;
 
 /// Longer field values are truncated. A field may contain the core dump of a crashed process.
@@ -25,12 +25,12 @@ const TARGET_BATCH_BYTES: u64 = 512 << 10;
 /// A batch always ends with the entry that makes it reach this size.
 pub(crate) const MAX_BATCH_BYTES: usize = 2 << 20;
 /// The field that identifies an entry within its journal.
-const CURSOR: &str = "__CURSOR";
+const CURSOR_FIELD: &str = "__CURSOR";
 /// Fields that do not become metadata: stream labels, timestamps and the entry's position in its journal.
-const LEFT_OUT: [&str; 7] = [
+const IGNORED_FIELDS: [&str; 7] = [
     "_HOSTNAME",
     "_SYSTEMD_UNIT",
-    CURSOR,
+    CURSOR_FIELD,
     "__MONOTONIC_TIMESTAMP",
     "__REALTIME_TIMESTAMP",
     "__SEQNUM",
@@ -40,8 +40,8 @@ const LEFT_OUT: [&str; 7] = [
 /// Splits an upload into entries. Each entry is buffered as a sequence of length-prefixed names and values,
 /// terminated by an empty name.
 #[derive(Debug, Default)]
-pub struct Reader {
-    state: State,
+pub struct JournalReader {
+    state: ParserState,
     name: Vec<u8>,
     value: Vec<u8>,
     /// The entry that is being read.
@@ -51,94 +51,103 @@ pub struct Reader {
     /// Number of entries completed so far.
     position: u64,
     /// Complete entries of the batch that is still open.
-    complete: Vec<u8>,
+    open_batch: Vec<u8>,
     /// Closed batches, oldest first.
     batches: VecDeque<Vec<u8>>,
 }
 
 /// The part of a field that the next input byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum ParserState {
     #[default]
     Name,
     /// A value that ends at the next newline.
-    Text,
+    TextValue,
     /// The little-endian length of a binary value: the number of bytes read so far, and their value.
-    Length(u8, u64),
+    BinaryLength(u8, u64),
     /// A binary value, with the number of bytes remaining.
-    Bytes(u64),
+    BinaryValue(u64),
     /// The newline after a binary value.
     Newline,
 }
 
-impl Reader {
+impl JournalReader {
     /// Parses the next bytes of the upload.
     ///
     /// # Errors
     /// [`Error::Invalid`] if they are not in the journal export format.
     pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while let Some(first) = bytes.first() {
-            let taken = match self.state {
-                State::Name => self.name(bytes)?,
-                State::Text => {
+            let consumed = match self.state {
+                ParserState::Name => self.read_name(bytes)?,
+                ParserState::TextValue => {
                     let end = memchr::memchr(b'\n', bytes);
-                    self.keep(&bytes[..end.unwrap_or(bytes.len())]);
+                    self.append_value(&bytes[..end.unwrap_or(bytes.len())]);
                     if end.is_some() {
                         self.end_field();
                     }
                     end.map_or(bytes.len(), |end| end + 1)
                 }
-                State::Length(read, length) => {
+                ParserState::BinaryLength(read, length) => {
                     let length = length | u64::from(*first) << (8 * u32::from(read));
-                    self.state =
-                        if read == 7 { State::Bytes(length) } else { State::Length(read + 1, length) };
+                    self.state = if read == 7 {
+                        ParserState::BinaryValue(length)
+                    } else {
+                        ParserState::BinaryLength(read + 1, length)
+                    };
                     1
                 }
-                State::Bytes(left) => {
-                    let here = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
-                    self.keep(&bytes[..here]);
-                    let left = left - here as u64;
-                    self.state = if left == 0 { State::Newline } else { State::Bytes(left) };
-                    here
+                ParserState::BinaryValue(remaining) => {
+                    let available = usize::try_from(remaining).unwrap_or(usize::MAX).min(bytes.len());
+                    self.append_value(&bytes[..available]);
+                    let remaining = remaining - available as u64;
+                    self.state = if remaining == 0 {
+                        ParserState::Newline
+                    } else {
+                        ParserState::BinaryValue(remaining)
+                    };
+                    available
                 }
-                State::Newline if *first == b'\n' => {
+                ParserState::Newline if *first == b'\n' => {
                     self.end_field();
                     1
                 }
-                State::Newline => return Err(wrong("a value is longer than it says")),
+                ParserState::Newline => {
+                    return Err(invalid_export("binary value is longer than its declared length"));
+                }
             };
-            bytes = &bytes[taken..];
+            bytes = &bytes[consumed..];
         }
         Ok(())
     }
 
     /// Reads part of a field name, or the empty line that ends an entry. Returns the number of bytes
     /// consumed.
-    fn name(&mut self, bytes: &[u8]) -> Result<usize, Error> {
+    fn read_name(&mut self, bytes: &[u8]) -> Result<usize, Error> {
         let end = memchr::memchr2(b'\n', b'=', bytes);
         let name = &bytes[..end.unwrap_or(bytes.len())];
         if self.name.len() + name.len() > MAX_NAME_BYTES {
-            return Err(wrong("a field's name is too long"));
+            return Err(invalid_export("field name is too long"));
         }
         self.name.extend_from_slice(name);
         match end.map(|end| bytes[end]) {
-            Some(b'=') => self.state = State::Text,
+            Some(b'=') => self.state = ParserState::TextValue,
             Some(_) if self.name.is_empty() => self.end_entry(),
-            Some(_) => self.state = State::Length(0, 0),
+            Some(_) => self.state = ParserState::BinaryLength(0, 0),
             None => {}
         }
         Ok(end.map_or(bytes.len(), |end| end + 1))
     }
 
-    fn keep(&mut self, value: &[u8]) {
-        let room = MAX_VALUE_BYTES.saturating_sub(self.value.len());
-        self.value.extend_from_slice(&value[..value.len().min(room)]);
+    fn append_value(&mut self, value: &[u8]) {
+        let capacity = MAX_VALUE_BYTES.saturating_sub(self.value.len());
+        self.value.extend_from_slice(&value[..value.len().min(capacity)]);
     }
 
     fn end_field(&mut self) {
-        self.state = State::Name;
+        self.state = ParserState::Name;
         if !self.name.is_empty() && self.entry.len() + self.name.len() + self.value.len() <= MAX_ENTRY_BYTES {
-            self.has_cursor |= self.name == CURSOR.as_bytes();
+            self.has_cursor |= self.name == CURSOR_FIELD.as_bytes();
             push_field(&mut self.entry, &self.name, &self.value);
         }
         self.name.clear();
@@ -151,15 +160,15 @@ impl Reader {
         }
         if !std::mem::take(&mut self.has_cursor) {
             // Without a cursor, two batches of equal entries would look like a retry.
-            push_field(&mut self.entry, CURSOR.as_bytes(), &self.position.to_le_bytes());
+            push_field(&mut self.entry, CURSOR_FIELD.as_bytes(), &self.position.to_le_bytes());
         }
         self.position += 1;
         // The probability that an entry ends its batch is proportional to its size.
         let is_boundary = xxh3_64(&self.entry) % TARGET_BATCH_BYTES < self.entry.len() as u64;
-        self.complete.append(&mut self.entry);
-        self.complete.extend_from_slice(&[0; 4]);
-        if is_boundary || self.complete.len() >= MAX_BATCH_BYTES {
-            self.batches.push_back(std::mem::take(&mut self.complete));
+        self.open_batch.append(&mut self.entry);
+        self.open_batch.extend_from_slice(&[0; 4]);
+        if is_boundary || self.open_batch.len() >= MAX_BATCH_BYTES {
+            self.batches.push_back(std::mem::take(&mut self.open_batch));
         }
     }
 
@@ -169,8 +178,8 @@ impl Reader {
     }
 
     /// Removes and returns all complete entries regardless of batch boundaries, for [`decode`].
-    pub fn take(&mut self) -> Vec<u8> {
-        self.batches.push_back(std::mem::take(&mut self.complete));
+    pub fn take_all(&mut self) -> Vec<u8> {
+        self.batches.push_back(std::mem::take(&mut self.open_batch));
         self.batches.drain(..).flatten().collect()
     }
 
@@ -179,8 +188,8 @@ impl Reader {
     /// # Errors
     /// [`Error::Invalid`] if the upload ends inside a field.
     pub fn finish(&mut self) -> Result<(), Error> {
-        if self.state != State::Name || !self.name.is_empty() {
-            return Err(wrong("it ends within a field"));
+        if self.state != ParserState::Name || !self.name.is_empty() {
+            return Err(invalid_export("input ends inside a field"));
         }
         self.end_entry();
         Ok(())
@@ -195,15 +204,15 @@ fn push_field(entry: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     }
 }
 
-fn wrong(what: &str) -> Error {
-    Error::Invalid(format!("body is no export of a journal: {what}"))
+fn invalid_export(reason: &str) -> Error {
+    Error::Invalid(format!("body is not a valid journal export: {reason}"))
 }
 
 /// Splits a length-prefixed byte string off the front of `rest`.
-fn part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (len, behind) = rest.split_first_chunk::<4>()?;
-    let (part, behind) = behind.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-    *rest = behind;
+fn split_length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (len, tail) = rest.split_first_chunk::<4>()?;
+    let (part, tail) = tail.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    *rest = tail;
     Some(part)
 }
 
@@ -211,39 +220,39 @@ fn part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 ///
 /// # Errors
 /// [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode(entries: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
+pub fn decode(entries: &[u8], collector: &mut RecordCollector<'_>) -> Result<(), Error> {
     let mut rest = entries;
-    let mut fields = Fields::default();
+    let mut fields = RecordFields::default();
     while !rest.is_empty() {
         fields.clear();
-        let mut entry = Entry::default();
-        while let Some(name) = part(&mut rest).filter(|name| !name.is_empty()) {
-            let Some(value) = part(&mut rest) else { break };
+        let mut entry = JournalEntry::default();
+        while let Some(name) = split_length_prefixed(&mut rest).filter(|name| !name.is_empty()) {
+            let Some(value) = split_length_prefixed(&mut rest) else { break };
             // Valid names consist of uppercase letters, digits and underscores.
             if let Ok(name) = std::str::from_utf8(name) {
-                entry.field(name, value, &mut fields);
+                entry.add_field(name, value, &mut fields);
             }
         }
-        entry.record(&fields, out)?;
+        entry.emit(&fields, collector)?;
     }
     Ok(())
 }
 
 /// The fields that determine an entry's stream, timestamp, level and line.
 #[derive(Default)]
-struct Entry<'a> {
+struct JournalEntry<'a> {
     host: &'a str,
     unit: &'a str,
     identifier: &'a str,
     time_us: Option<i64>,
     priority: Option<u8>,
-    message: Option<Text<'a>>,
+    message: Option<FieldText<'a>>,
 }
 
-impl<'a> Entry<'a> {
-    fn field(&mut self, name: &'a str, value: &'a [u8], fields: &mut Fields<'a>) {
-        let plain = std::str::from_utf8(value).ok();
-        match (name, plain) {
+impl<'a> JournalEntry<'a> {
+    fn add_field(&mut self, name: &'a str, value: &'a [u8], fields: &mut RecordFields<'a>) {
+        let utf8_value = std::str::from_utf8(value).ok();
+        match (name, utf8_value) {
             ("_HOSTNAME", Some(host)) => self.host = host,
             ("_SYSTEMD_UNIT", Some(unit)) => self.unit = unit,
             ("__REALTIME_TIMESTAMP", Some(time)) => self.time_us = time.parse().ok(),
@@ -251,33 +260,33 @@ impl<'a> Entry<'a> {
             ("SYSLOG_IDENTIFIER", Some(identifier)) => self.identifier = identifier,
             _ => {}
         }
-        if LEFT_OUT.contains(&name) {
+        if IGNORED_FIELDS.contains(&name) {
             return;
         }
-        let value = match plain {
-            Some(value) => Text::Sent(value),
-            None => fields.make(|out| out.push_str(&String::from_utf8_lossy(value))),
+        let value = match utf8_value {
+            Some(value) => FieldText::Borrowed(value),
+            None => fields.write_text(|out| out.push_str(&String::from_utf8_lossy(value))),
         };
         if name == "MESSAGE" {
             self.message = Some(value);
         } else {
-            let name = fields.name(name);
+            let name = fields.sanitize_name(name);
             fields.push(name, value);
         }
     }
 
-    fn record(&self, fields: &Fields<'a>, out: &mut Recorder<'_>) -> Result<(), Error> {
+    fn emit(&self, fields: &RecordFields<'a>, collector: &mut RecordCollector<'_>) -> Result<(), Error> {
         let service = if self.unit.is_empty() { self.identifier } else { self.unit };
         let service = service.strip_suffix(".service").unwrap_or(service);
         let mut labels = vec![("_HOSTNAME", self.host), ("_SYSTEMD_UNIT", self.unit)];
         if !service.is_empty() {
             labels.push((super::SERVICE_NAME, service));
         }
-        let stream = Stream::new(labels).map_err(Error::Invalid)?;
-        let time_ns = self.time_us.and_then(|time| time.checked_mul(1000)).unwrap_or(out.now_ns);
+        let stream = LogStream::new(labels).map_err(Error::Invalid)?;
+        let time_ns = self.time_us.and_then(|time| time.checked_mul(1000)).unwrap_or(collector.now_ns);
         let line = self.message.map_or("", |message| fields.get(message));
-        let level = self.priority.map(|priority| (super::LEVEL, syslog::level(priority)));
-        out.record(&stream, time_ns, line, level.as_slice(), fields)?;
+        let level = self.priority.map(|priority| (super::LEVEL_FIELD, syslog::severity_to_level(priority)));
+        collector.push_record(&stream, time_ns, line, level.as_slice(), fields)?;
         Ok(())
     }
 }
@@ -295,7 +304,7 @@ mod tests {
 
     /// Returns the hashes of the closed batches of an upload that arrives `step` bytes at a time.
     fn batch_hashes(upload: &str, step: usize) -> Vec<u64> {
-        let (mut reader, mut hashes) = (Reader::default(), Vec::new());
+        let (mut reader, mut hashes) = (JournalReader::default(), Vec::new());
         for bytes in upload.as_bytes().chunks(step) {
             reader.feed(bytes).unwrap();
             hashes.extend(std::iter::from_fn(|| reader.take_batch()).map(|batch| xxh3_64(&batch)));

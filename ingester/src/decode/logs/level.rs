@@ -7,12 +7,12 @@
 use tricord_model::logs::LEVEL_NAMES;
 
 /// Maximum object nesting depth at which a level key in a JSON line is recognized.
-const MAX_DEPTH: u32 = 3;
+const MAX_JSON_KEY_DEPTH: u32 = 3;
 /// The level of a record for which none is detected.
-const UNKNOWN: &str = "unknown";
+const UNKNOWN_LEVEL: &str = "unknown";
 
 /// Returns the canonical name of a standard level, ignoring case.
-fn known(text: &str) -> Option<&'static str> {
+fn canonical_level(text: &str) -> Option<&'static str> {
     const NAMES: [(&str, &str); 14] = [
         ("info", "info"),
         ("error", "error"),
@@ -33,12 +33,12 @@ fn known(text: &str) -> Option<&'static str> {
 }
 
 /// [`canonical_level`] for the value of a level field, which some loggers color even in JSON output.
-fn known_in_field(value: &str) -> Option<&'static str> {
+fn canonical_field_level(value: &str) -> Option<&'static str> {
     const JSON_ESCAPE: &str = "\\u001b";
     if value.starts_with('\x1b') || value.starts_with(JSON_ESCAPE) {
-        return known(&strip_ansi_codes(&value.replace(JSON_ESCAPE, "\x1b")));
+        return canonical_level(&strip_ansi_codes(&value.replace(JSON_ESCAPE, "\x1b")));
     }
-    known(value)
+    canonical_level(value)
 }
 
 /// Removes ANSI control sequences, such as color codes. The result contains no escape character.
@@ -60,7 +60,7 @@ fn strip_ansi_codes(text: &str) -> String {
 
 /// Returns the precedence of `name` as a level key (lower wins), or `None` if it is not a level key.
 #[inline]
-fn rank(name: &str) -> Option<usize> {
+fn level_key_rank(name: &str) -> Option<usize> {
     if !matches!(name.as_bytes().first(), Some(b'l' | b'L' | b's' | b'S')) || name.len() > 13 {
         return None;
     }
@@ -68,21 +68,24 @@ fn rank(name: &str) -> Option<usize> {
 }
 
 /// Returns the level that labels or metadata specify explicitly.
-pub(crate) fn said<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a str> {
-    let named = pairs.iter().filter_map(|(name, value)| Some((rank(name)?, *value)));
-    let (_, value) = named.min_by_key(|(rank, _)| *rank)?;
-    Some(known_in_field(value).unwrap_or(value))
+pub(crate) fn level_from_fields<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a str> {
+    let candidates = pairs.iter().filter_map(|(name, value)| Some((level_key_rank(name)?, *value)));
+    let (_, value) = candidates.min_by_key(|(rank, _)| *rank)?;
+    Some(canonical_field_level(value).unwrap_or(value))
 }
 
 /// Detects the level of a record whose stream labels do not specify one.
-pub(super) fn of<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &'a str {
-    said(metadata).or_else(|| numbered(metadata)).or_else(|| in_line(line)).unwrap_or(UNKNOWN)
+pub(super) fn detect_level<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &'a str {
+    level_from_fields(metadata)
+        .or_else(|| level_from_severity_number(metadata))
+        .or_else(|| level_from_line(line))
+        .unwrap_or(UNKNOWN_LEVEL)
 }
 
 /// Maps the OpenTelemetry `severity_number` field to a level.
-fn numbered(metadata: &[(&str, &str)]) -> Option<&'static str> {
-    let at = metadata.binary_search_by(|(name, _)| (*name).cmp("severity_number")).ok()?;
-    Some(match metadata[at].1.parse::<u8>().ok()? {
+fn level_from_severity_number(metadata: &[(&str, &str)]) -> Option<&'static str> {
+    let index = metadata.binary_search_by(|(name, _)| (*name).cmp("severity_number")).ok()?;
+    Some(match metadata[index].1.parse::<u8>().ok()? {
         1..=4 => "trace",
         5..=8 => "debug",
         9..=12 => "info",
@@ -93,122 +96,126 @@ fn numbered(metadata: &[(&str, &str)]) -> Option<&'static str> {
     })
 }
 
-fn in_line(line: &str) -> Option<&'static str> {
+fn level_from_line(line: &str) -> Option<&'static str> {
     let is_json = line.trim_start().starts_with('{');
-    if is_json && let Some(level) = in_json(line) {
+    if is_json && let Some(level) = level_from_json(line) {
         return Some(level);
     }
-    in_text(line, !is_json)
+    level_from_text(line, !is_json)
 }
 
 /// Returns the value of the outermost level key in a JSON line. The JSON may be truncated or malformed.
-fn in_json(line: &str) -> Option<&'static str> {
+fn level_from_json(line: &str) -> Option<&'static str> {
     let bytes = line.as_bytes();
-    let (mut at, mut objects, mut lists) = (0, 0u32, 0u32);
-    let mut deeper: Option<(u32, &'static str)> = None;
-    while let Some(byte) = bytes.get(at) {
-        at += 1;
+    let (mut offset, mut object_depth, mut array_depth) = (0, 0u32, 0u32);
+    let mut nested_level: Option<(u32, &'static str)> = None;
+    while let Some(byte) = bytes.get(offset) {
+        offset += 1;
         match byte {
-            b'{' => objects += 1,
-            b'}' => objects = objects.saturating_sub(1),
-            b'[' => lists += 1,
-            b']' => lists = lists.saturating_sub(1),
+            b'{' => object_depth += 1,
+            b'}' => object_depth = object_depth.saturating_sub(1),
+            b'[' => array_depth += 1,
+            b']' => array_depth = array_depth.saturating_sub(1),
             b'"' => {
-                let start = at;
+                let start = offset;
                 // The line is truncated here, but a level found earlier still applies.
-                let Some(end) = behind_quote(bytes, at) else { break };
-                at = end;
-                let is_key = line.get(start..end - 1).is_some_and(|name| rank(name).is_some());
-                if lists > 0 || objects > MAX_DEPTH || !is_key {
+                let Some(end) = find_string_end(bytes, offset) else { break };
+                offset = end;
+                let is_key = line.get(start..end - 1).is_some_and(|name| level_key_rank(name).is_some());
+                if array_depth > 0 || object_depth > MAX_JSON_KEY_DEPTH || !is_key {
                     continue;
                 }
-                let Some(level) = text_behind_colon(line, at).and_then(known_in_field) else { continue };
-                if objects <= 1 {
+                let Some(level) = string_value_after_key(line, offset).and_then(canonical_field_level) else {
+                    continue;
+                };
+                if object_depth <= 1 {
                     return Some(level);
                 }
-                if deeper.is_none_or(|(depth, _)| objects < depth) {
-                    deeper = Some((objects, level));
+                if nested_level.is_none_or(|(depth, _)| object_depth < depth) {
+                    nested_level = Some((object_depth, level));
                 }
             }
             _ => {}
         }
     }
-    deeper.map(|(_, level)| level)
+    nested_level.map(|(_, level)| level)
 }
 
 /// Returns the offset after the next unescaped quote, searching from `from`.
-fn behind_quote(bytes: &[u8], from: usize) -> Option<usize> {
-    let mut at = from;
+fn find_string_end(bytes: &[u8], from: usize) -> Option<usize> {
+    let mut offset = from;
     loop {
-        at += memchr::memchr2(b'"', b'\\', bytes.get(at..)?)?;
-        if bytes[at] == b'"' {
-            return Some(at + 1);
+        offset += memchr::memchr2(b'"', b'\\', bytes.get(offset..)?)?;
+        if bytes[offset] == b'"' {
+            return Some(offset + 1);
         }
-        at += 2;
+        offset += 2;
     }
 }
 
 /// Returns the string value of the JSON key that ends at `offset`.
-fn text_behind_colon(line: &str, at: usize) -> Option<&str> {
-    let value = line.get(at..)?.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
+fn string_value_after_key(line: &str, offset: usize) -> Option<&str> {
+    let value = line.get(offset..)?.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
     value.split('"').next()
 }
 
 /// Returns the level of the first logfmt level key if `match_logfmt` is set. Falls back to the first level
 /// keyword.
-fn in_text(line: &str, with_keys: bool) -> Option<&'static str> {
+fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     let bytes = line.as_bytes();
     // Bytes before `quoted_until` are inside the quoted value of another key.
-    let (mut word, mut free_from) = (None, 0);
-    let mut before = b' ';
-    for (at, byte) in bytes.iter().enumerate() {
-        let last = std::mem::replace(&mut before, *byte);
+    let (mut word_level, mut quoted_until) = (None, 0);
+    let mut previous = b' ';
+    for (offset, byte) in bytes.iter().enumerate() {
+        let preceding = std::mem::replace(&mut previous, *byte);
         match byte.to_ascii_lowercase() {
-            b'l' | b's' if with_keys && last.is_ascii_whitespace() && at >= free_from => {
-                if let Some(level) = behind_key(line, at) {
+            b'l' | b's' if match_logfmt && preceding.is_ascii_whitespace() && offset >= quoted_until => {
+                if let Some(level) = level_from_logfmt_pair(line, offset) {
                     return Some(level);
                 }
             }
-            b'i' | b'e' | b'w' | b'd' | b't' | b'f' | b'c' if word.is_none() && opens_word(last) => {
-                word = word_at(line, at);
-                if word.is_some() && !with_keys {
-                    return word;
+            b'i' | b'e' | b'w' | b'd' | b't' | b'f' | b'c'
+                if word_level.is_none() && can_precede_word(preceding) =>
+            {
+                word_level = level_from_word(line, offset);
+                if word_level.is_some() && !match_logfmt {
+                    return word_level;
                 }
             }
-            b'"' if with_keys && last == b'=' && at >= free_from => {
-                free_from = behind_quote(bytes, at + 1).unwrap_or(at);
+            b'"' if match_logfmt && preceding == b'=' && offset >= quoted_until => {
+                quoted_until = find_string_end(bytes, offset + 1).unwrap_or(offset);
             }
-            b'\x1b' => return in_text(&strip_ansi_codes(line), with_keys),
+            b'\x1b' => return level_from_text(&strip_ansi_codes(line), match_logfmt),
             _ => {}
         }
     }
-    word
+    word_level
 }
 
 /// Returns the level if a `key=level` pair starts at `offset`.
-fn behind_key(line: &str, at: usize) -> Option<&'static str> {
-    let rest = line.get(at..)?;
+fn level_from_logfmt_pair(line: &str, offset: usize) -> Option<&'static str> {
+    let rest = line.get(offset..)?;
     let end = rest.bytes().take(14).position(|byte| byte == b'=')?;
-    rank(rest.get(..end)?)?;
+    level_key_rank(rest.get(..end)?)?;
     let value = &rest[end + 1..];
     let value = match value.strip_prefix('"') {
         Some(quoted) => quoted.split('"').next()?,
         None => value.split(|c: char| c.is_ascii_whitespace()).next()?,
     };
-    known(value)
+    canonical_level(value)
 }
 
-fn opens_word(before: u8) -> bool {
-    before.is_ascii_whitespace()
-        || matches!(before, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'|' | b',' | b';' | b'=' | b'>')
+fn can_precede_word(previous: u8) -> bool {
+    previous.is_ascii_whitespace()
+        || matches!(previous, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'|' | b',' | b';' | b'=' | b'>')
 }
 
 /// Returns the level if a level keyword starts at `offset`. Ignores keywords that are part of a longer word,
 /// a file name or a JSON key.
-fn word_at(line: &str, at: usize) -> Option<&'static str> {
+fn level_from_word(line: &str, offset: usize) -> Option<&'static str> {
     const WORDS: [&str; 9] =
         ["info", "error", "warn", "warning", "debug", "err", "trace", "fatal", "critical"];
-    let rest = &line.as_bytes()[at..];
+    let rest = &line.as_bytes()[offset..];
     let len = rest.iter().take(9).position(|byte| !byte.is_ascii_alphabetic()).unwrap_or(rest.len().min(9));
     let is_end = match rest.get(len..) {
         None | Some([]) => true,
@@ -218,8 +225,8 @@ fn word_at(line: &str, at: usize) -> Option<&'static str> {
             next.is_ascii() && !next.is_ascii_alphanumeric() && !matches!(next, b'_' | b'-' | b'/')
         }
     };
-    let word = line.get(at..at + len).filter(|_| is_end)?;
-    WORDS.iter().find(|known| known.eq_ignore_ascii_case(word)).and_then(|word| known(word))
+    let word = line.get(offset..offset + len).filter(|_| is_end)?;
+    WORDS.iter().find(|candidate| candidate.eq_ignore_ascii_case(word)).and_then(|word| canonical_level(word))
 }
 
 #[cfg(test)]
@@ -228,11 +235,11 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, expected: &str) {
-        assert_eq!(of(&[], line), expected, "{line}");
+        assert_eq!(detect_level(&[], line), expected, "{line}");
     }
 
     #[test]
-    fn a_key_in_the_text_counts_before_a_word() {
+    fn level_key_takes_precedence_over_keyword() {
         check("the error is gone, level=info", "info");
         check("msg=\"level=error\" lvl=Dbg", "debug");
         check("level=\"WARNING\" x=1", "warn");
@@ -248,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_words_count() {
+    fn matches_only_whole_words() {
         check("2026-01-02 [WARN] disk", "warn");
         check("cannot read: error.", "error");
         check("wrote error.log and info-desk", "unknown");
@@ -267,16 +274,16 @@ mod tests {
         check("error count reset \x1b[36mlevel\x1b[0m=debug", "debug");
         check("t\x1b[1merror\x1b[0m \x1b\x1b[3", "unknown");
         check(r#"{"level":"\u001b[33mwarn\u001b[39m","message":"an error"}"#, "warn");
-        assert_eq!(said(&[("level", "\x1b[33mwarn\x1b[39m")]), Some("warn"));
+        assert_eq!(level_from_fields(&[("level", "\x1b[33mwarn\x1b[39m")]), Some("warn"));
     }
 
     #[test]
-    fn what_is_said_counts_before_the_text() {
-        assert_eq!(of(&[("level", "notice")], "an error"), "notice");
-        assert_eq!(of(&[("severity_number", "18"), ("severity_text", "Warning")], ""), "warn");
-        assert_eq!(of(&[("severity_number", "18")], "info"), "error");
-        assert_eq!(of(&[("severity_number", "0")], "info"), "info");
-        assert_eq!(said(&[("LVL", "x"), ("Level", "ERR")]), Some("error"));
-        assert_eq!(said(&[("levels", "x"), ("sev", "y")]), None);
+    fn fields_take_precedence_over_line() {
+        assert_eq!(detect_level(&[("level", "notice")], "an error"), "notice");
+        assert_eq!(detect_level(&[("severity_number", "18"), ("severity_text", "Warning")], ""), "warn");
+        assert_eq!(detect_level(&[("severity_number", "18")], "info"), "error");
+        assert_eq!(detect_level(&[("severity_number", "0")], "info"), "info");
+        assert_eq!(level_from_fields(&[("LVL", "x"), ("Level", "ERR")]), Some("error"));
+        assert_eq!(level_from_fields(&[("levels", "x"), ("sev", "y")]), None);
     }
 }

@@ -6,20 +6,20 @@ use std::borrow::Cow;
 
 use tricord_model::protobuf::{self, WireError};
 
-use super::super::json::{Json, JsonError, Quoted, Value};
-use super::time::rfc3339;
-use super::{Fields, Recorder, Stream, Text};
+use super::super::json::{JsonError, JsonReader, JsonToken, RawString};
+use super::time::parse_rfc3339;
+use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
-fn wrong(error: WireError) -> Error {
+fn invalid_request(error: WireError) -> Error {
     Error::Invalid(format!("body is not a valid push request: {error}"))
 }
 
 /// Converts bytes to a string, replacing invalid UTF-8. Shippers forward whatever bytes a program wrote.
-fn lossy<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Text<'a> {
+fn lossy_text<'a>(bytes: &'a [u8], fields: &mut RecordFields<'a>) -> FieldText<'a> {
     match std::str::from_utf8(bytes) {
-        Ok(text) => Text::Sent(text),
-        Err(_) => fields.make(|out| out.push_str(&String::from_utf8_lossy(bytes))),
+        Ok(text) => FieldText::Borrowed(text),
+        Err(_) => fields.write_text(|out| out.push_str(&String::from_utf8_lossy(bytes))),
     }
 }
 
@@ -27,23 +27,23 @@ fn lossy<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Text<'a> {
 ///
 /// # Errors
 /// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode_protobuf(body: &[u8], out: &mut Recorder<'_>) -> Result<usize, Error> {
-    let (mut message, mut streams) = (protobuf::Fields(body), 0);
-    while let Some((number, field)) = message.try_next().map_err(wrong)? {
+pub fn decode_protobuf(body: &[u8], collector: &mut RecordCollector<'_>) -> Result<usize, Error> {
+    let (mut message, mut streams) = (protobuf::ProtoFields(body), 0);
+    while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         if number == 1 {
             streams += 1;
-            stream_of_protobuf(field.try_bytes(number).map_err(wrong)?, out)?;
+            decode_protobuf_stream(field.try_bytes(number).map_err(invalid_request)?, collector)?;
         }
     }
     Ok(streams)
 }
 
-fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
+fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> Result<(), Error> {
     let (mut labels, mut entries) = (&[][..], 0);
-    let mut message = protobuf::Fields(bytes);
-    while let Some((number, field)) = message.try_next().map_err(wrong)? {
+    let mut message = protobuf::ProtoFields(bytes);
+    while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         match number {
-            1 => labels = field.try_bytes(number).map_err(wrong)?,
+            1 => labels = field.try_bytes(number).map_err(invalid_request)?,
             2 => entries += 1,
             _ => {}
         }
@@ -52,28 +52,28 @@ fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error>
     let pairs = match labels::parse(&labels) {
         Ok(pairs) => pairs,
         Err(reason) => {
-            out.refuse(entries, reason);
+            collector.reject(entries, reason);
             return Ok(());
         }
     };
-    let stream = match Stream::new(pairs.iter().map(|(name, value)| (*name, &**value)).collect()) {
+    let stream = match LogStream::new(pairs.iter().map(|(name, value)| (*name, &**value)).collect()) {
         Ok(stream) => stream,
         Err(reason) => {
-            out.refuse(entries, reason);
+            collector.reject(entries, reason);
             return Ok(());
         }
     };
-    let (mut message, mut fields) = (protobuf::Fields(bytes), Fields::default());
-    while let Some((number, field)) = message.try_next().map_err(wrong)? {
+    let (mut message, mut fields) = (protobuf::ProtoFields(bytes), RecordFields::default());
+    while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         if number == 2 {
             fields.clear();
-            let entry = field.try_bytes(number).map_err(wrong)?;
-            let (time_ns, line) = entry_of_protobuf(entry, &mut fields).map_err(wrong)?;
+            let entry = field.try_bytes(number).map_err(invalid_request)?;
+            let (time_ns, line) = decode_protobuf_entry(entry, &mut fields).map_err(invalid_request)?;
             match time_ns {
                 Some(time_ns) => {
-                    out.record(&stream, time_ns, fields.get(line), &[], &fields)?;
+                    collector.push_record(&stream, time_ns, fields.get(line), &[], &fields)?;
                 }
-                None => out.refuse(1, "an entry's time does not fit 64 bits of nanoseconds"),
+                None => collector.reject(1, "entry timestamp does not fit in 64-bit nanoseconds"),
             }
         }
     }
@@ -81,16 +81,16 @@ fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error>
 }
 
 /// Returns an entry's timestamp (`None` on overflow) and line, and adds its metadata to `fields`.
-fn entry_of_protobuf<'a>(
+fn decode_protobuf_entry<'a>(
     entry: &'a [u8],
-    fields: &mut Fields<'a>,
-) -> Result<(Option<i64>, Text<'a>), WireError> {
-    let (mut seconds, mut nanos, mut line) = (0i64, 0i64, Text::Sent(""));
-    let mut message = protobuf::Fields(entry);
+    fields: &mut RecordFields<'a>,
+) -> Result<(Option<i64>, FieldText<'a>), WireError> {
+    let (mut seconds, mut nanos, mut line) = (0i64, 0i64, FieldText::Borrowed(""));
+    let mut message = protobuf::ProtoFields(entry);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => {
-                let mut time = protobuf::Fields(field.try_bytes(number)?);
+                let mut time = protobuf::ProtoFields(field.try_bytes(number)?);
                 while let Some((number, field)) = time.try_next()? {
                     match number {
                         1 => seconds = field.try_varint(number)? as i64,
@@ -99,19 +99,20 @@ fn entry_of_protobuf<'a>(
                     }
                 }
             }
-            2 => line = lossy(field.try_bytes(number)?, fields),
+            2 => line = lossy_text(field.try_bytes(number)?, fields),
             3 => {
-                let (mut name, mut value) = (Text::Sent(""), Text::Sent(""));
-                let mut pair = protobuf::Fields(field.try_bytes(number)?);
+                let (mut name, mut value) = (FieldText::Borrowed(""), FieldText::Borrowed(""));
+                let mut pair = protobuf::ProtoFields(field.try_bytes(number)?);
                 while let Some((number, field)) = pair.try_next()? {
                     match number {
                         1 => match std::str::from_utf8(field.try_bytes(number)?) {
-                            Ok(sent) => name = fields.name(sent),
+                            Ok(key) => name = fields.sanitize_name(key),
                             Err(_) => {
-                                name = fields.made_name(&String::from_utf8_lossy(field.try_bytes(number)?))
+                                name = fields
+                                    .sanitize_name_copied(&String::from_utf8_lossy(field.try_bytes(number)?))
                             }
                         },
-                        2 => value = lossy(field.try_bytes(number)?, fields),
+                        2 => value = lossy_text(field.try_bytes(number)?, fields),
                         _ => {}
                     }
                 }
@@ -128,215 +129,244 @@ fn entry_of_protobuf<'a>(
 ///
 /// # Errors
 /// Same as [`decode_protobuf`].
-pub fn decode_json(body: &str, out: &mut Recorder<'_>) -> Result<usize, Error> {
-    let (mut json, mut is_first, mut streams) = (Json::new(body), true, 0);
-    if json.value()? != Value::Object {
-        return Err(Error::Invalid("body is no object with \"streams\"".to_owned()));
+pub fn decode_json(body: &str, collector: &mut RecordCollector<'_>) -> Result<usize, Error> {
+    let (mut json, mut is_first, mut streams) = (JsonReader::new(body), true, 0);
+    if json.next_token()? != JsonToken::Object {
+        return Err(Error::Invalid("body must be a JSON object with a \"streams\" field".to_owned()));
     }
-    while let Some(name) = json.member(&mut is_first)? {
-        if name.plain() != Some("streams") {
-            json.skip()?;
+    while let Some(name) = json.next_member(&mut is_first)? {
+        if name.as_unescaped() != Some("streams") {
+            json.skip_value()?;
             continue;
         }
-        match json.value()? {
-            Value::List => {
+        match json.next_token()? {
+            JsonToken::Array => {
                 let mut is_first = true;
-                while json.element(&mut is_first)? {
+                while json.next_element(&mut is_first)? {
                     streams += 1;
-                    stream_of_json(&mut json, out)?;
+                    decode_json_stream(&mut json, collector)?;
                 }
             }
-            Value::Null => {}
-            _ => return Err(Error::Invalid("\"streams\" is no list".to_owned())),
+            JsonToken::Null => {}
+            _ => return Err(Error::Invalid("\"streams\" must be an array".to_owned())),
         }
     }
-    json.end()?;
+    json.expect_end()?;
     Ok(streams)
 }
 
 /// Readers positioned at the fields of a JSON stream. The fields may come in any order, but the entries can
 /// be decoded only after the labels.
 #[derive(Default)]
-struct Parts<'a> {
+struct StreamFields<'a> {
     /// The flag is true for the legacy `labels` field, which may be a string instead of an object.
-    labels: Option<(Json<'a>, bool)>,
+    labels: Option<(JsonReader<'a>, bool)>,
     /// The flag is true for the legacy `entries` field, whose elements are objects instead of arrays.
-    entries: Option<(Json<'a>, bool)>,
+    entries: Option<(JsonReader<'a>, bool)>,
 }
 
-fn stream_of_json<'a>(json: &mut Json<'a>, out: &mut Recorder<'_>) -> Result<(), Error> {
-    if json.value()? != Value::Object {
-        return Err(Error::Invalid("a stream is no object".to_owned()));
+fn decode_json_stream<'a>(
+    json: &mut JsonReader<'a>,
+    collector: &mut RecordCollector<'_>,
+) -> Result<(), Error> {
+    if json.next_token()? != JsonToken::Object {
+        return Err(Error::Invalid("each stream must be a JSON object".to_owned()));
     }
-    let (mut parts, mut is_first) = (Parts::default(), true);
-    while let Some(name) = json.member(&mut is_first)? {
-        match name.plain() {
-            Some("stream") => parts.labels = Some((*json, false)),
-            Some("labels") => parts.labels = Some((*json, true)),
-            Some("values") => parts.entries = Some((*json, false)),
-            Some("entries") => parts.entries = Some((*json, true)),
+    let (mut stream_fields, mut is_first) = (StreamFields::default(), true);
+    while let Some(name) = json.next_member(&mut is_first)? {
+        match name.as_unescaped() {
+            Some("stream") => stream_fields.labels = Some((*json, false)),
+            Some("labels") => stream_fields.labels = Some((*json, true)),
+            Some("values") => stream_fields.entries = Some((*json, false)),
+            Some("entries") => stream_fields.entries = Some((*json, true)),
             _ => {}
         }
-        json.skip()?;
+        json.skip_value()?;
     }
-    let Some((mut entries, are_objects)) = parts.entries else { return Ok(()) };
-    let labels =
-        match parts.labels.map_or(Ok(Vec::new()), |(labels, is_text)| labels_of_json(labels, is_text)) {
-            Ok(labels) => labels,
-            Err(reason) => return refuse_all(entries, reason, out),
-        };
-    let stream = match Stream::new(labels.iter().map(|(name, value)| (&**name, &**value)).collect()) {
-        Ok(stream) => stream,
-        Err(reason) => return refuse_all(entries, reason, out),
+    let Some((mut entries, is_legacy)) = stream_fields.entries else { return Ok(()) };
+    let labels = match stream_fields
+        .labels
+        .map_or(Ok(Vec::new()), |(labels, is_legacy_labels)| decode_json_labels(labels, is_legacy_labels))
+    {
+        Ok(labels) => labels,
+        Err(reason) => return reject_all_entries(entries, reason, collector),
     };
-    match entries.value()? {
-        Value::List => {}
-        Value::Null => return Ok(()),
-        _ => return Err(Error::Invalid("the values of a stream are no list".to_owned())),
+    let stream = match LogStream::new(labels.iter().map(|(name, value)| (&**name, &**value)).collect()) {
+        Ok(stream) => stream,
+        Err(reason) => return reject_all_entries(entries, reason, collector),
+    };
+    match entries.next_token()? {
+        JsonToken::Array => {}
+        JsonToken::Null => return Ok(()),
+        _ => return Err(Error::Invalid("the values of a stream must be an array".to_owned())),
     }
-    let (mut fields, mut is_first) = (Fields::default(), true);
-    while entries.element(&mut is_first)? {
+    let (mut fields, mut is_first) = (RecordFields::default(), true);
+    while entries.next_element(&mut is_first)? {
         fields.clear();
         let mut entry = entries;
-        entries.skip()?;
-        let read = if are_objects {
-            old_entry(&mut entry, &mut fields)
+        entries.skip_value()?;
+        let parsed = if is_legacy {
+            decode_legacy_entry(&mut entry, &mut fields)
         } else {
-            self::entry(&mut entry, &mut fields)
+            self::decode_json_entry(&mut entry, &mut fields)
         };
-        match read? {
+        match parsed? {
             Ok((time_ns, line)) => {
-                out.record(&stream, time_ns, fields.get(line), &[], &fields)?;
+                collector.push_record(&stream, time_ns, fields.get(line), &[], &fields)?;
             }
-            Err(reason) => out.refuse(1, reason),
+            Err(reason) => collector.reject(1, reason),
         }
     }
     Ok(())
 }
 
 /// Counts all entries of a stream as rejected.
-fn refuse_all(mut entries: Json<'_>, reason: String, out: &mut Recorder<'_>) -> Result<(), Error> {
+fn reject_all_entries(
+    mut entries: JsonReader<'_>,
+    reason: String,
+    collector: &mut RecordCollector<'_>,
+) -> Result<(), Error> {
     let (mut count, mut is_first) = (0, true);
-    if entries.value()? == Value::List {
-        while entries.element(&mut is_first)? {
-            entries.skip()?;
+    if entries.next_token()? == JsonToken::Array {
+        while entries.next_element(&mut is_first)? {
+            entries.skip_value()?;
             count += 1;
         }
     }
-    out.refuse(count, reason);
+    collector.reject(count, reason);
     Ok(())
 }
 
-type Owned<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
+type CowLabels<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
 /// Decodes labels from an object or, if `is_legacy` is set, also from a string such as `{a="b"}`.
-fn labels_of_json(mut json: Json<'_>, may_be_text: bool) -> Result<Owned<'_>, String> {
-    let broken = |error: JsonError| error.to_string();
+fn decode_json_labels(mut json: JsonReader<'_>, is_legacy: bool) -> Result<CowLabels<'_>, String> {
+    let to_reason = |error: JsonError| error.to_string();
     let (mut labels, mut is_first) = (Vec::new(), true);
-    match json.value().map_err(broken)? {
-        Value::Object => {}
-        Value::Null => return Ok(labels),
-        Value::Text(text) if may_be_text => {
-            let text = text.text();
+    match json.next_token().map_err(to_reason)? {
+        JsonToken::Object => {}
+        JsonToken::Null => return Ok(labels),
+        JsonToken::String(text) if is_legacy => {
+            let text = text.unescape();
             let pairs = labels::parse(&text)?;
             let owned = |(name, value): (&str, Cow<'_, str>)| {
                 (Cow::Owned(name.to_owned()), Cow::Owned(value.into_owned()))
             };
             return Ok(pairs.into_iter().map(owned).collect());
         }
-        _ => return Err("the labels of a stream are no object".to_owned()),
+        _ => return Err("stream labels must be a JSON object".to_owned()),
     }
-    while let Some(name) = json.member(&mut is_first).map_err(broken)? {
-        let value = match json.value().map_err(broken)? {
-            Value::Text(value) => value.text(),
-            Value::Number(number) => Cow::Borrowed(number),
-            Value::Bool(value) => Cow::Borrowed(if value { "true" } else { "false" }),
-            Value::Null => continue,
-            _ => return Err(format!("label {:?} is no text", super::short(&name.text()))),
+    while let Some(name) = json.next_member(&mut is_first).map_err(to_reason)? {
+        let value = match json.next_token().map_err(to_reason)? {
+            JsonToken::String(value) => value.unescape(),
+            JsonToken::Number(number) => Cow::Borrowed(number),
+            JsonToken::Bool(value) => Cow::Borrowed(if value { "true" } else { "false" }),
+            JsonToken::Null => continue,
+            _ => {
+                return Err(format!(
+                    "the value of label {:?} must be a string",
+                    super::truncate_for_message(&name.unescape())
+                ));
+            }
         };
         labels::check_count(labels.len())?;
-        labels.push((name.text(), value));
+        labels.push((name.unescape(), value));
     }
     Ok(labels)
 }
 
 /// An entry's timestamp and line, or the rejection reason.
-type Entry<'a> = Result<(i64, Text<'a>), String>;
+type EntryResult<'a> = Result<(i64, FieldText<'a>), String>;
 
-fn sent<'a>(text: Quoted<'a>, fields: &mut Fields<'a>) -> Text<'a> {
-    text.plain().map_or_else(|| fields.make(|out| text.push_to(out)), Text::Sent)
+fn unescaped_text<'a>(text: RawString<'a>, fields: &mut RecordFields<'a>) -> FieldText<'a> {
+    text.as_unescaped().map_or_else(|| fields.write_text(|out| text.unescape_into(out)), FieldText::Borrowed)
 }
 
 /// Reads `["<nanoseconds>", "<line>", {<metadata>}]`.
-fn entry<'a>(json: &mut Json<'a>, fields: &mut Fields<'a>) -> Result<Entry<'a>, JsonError> {
+fn decode_json_entry<'a>(
+    json: &mut JsonReader<'a>,
+    fields: &mut RecordFields<'a>,
+) -> Result<EntryResult<'a>, JsonError> {
     let mut is_first = true;
-    if json.value()? != Value::List {
-        return Ok(Err("an entry is no list of a time and a line".to_owned()));
+    if json.next_token()? != JsonToken::Array {
+        return Ok(Err("entry must be an array of a timestamp and a line".to_owned()));
     }
-    let mut part = || if json.element(&mut is_first)? { json.value().map(Some) } else { Ok(None) };
-    let time = match part()? {
-        Some(Value::Text(text)) => text.plain().and_then(|text| text.parse::<i64>().ok()),
+    let mut next_item =
+        || if json.next_element(&mut is_first)? { json.next_token().map(Some) } else { Ok(None) };
+    let time = match next_item()? {
+        Some(JsonToken::String(text)) => text.as_unescaped().and_then(|text| text.parse::<i64>().ok()),
         _ => None,
     };
     let Some(time_ns) = time else {
-        return Ok(Err("an entry's time is no text with nanoseconds since 1970".to_owned()));
+        return Ok(Err("entry timestamp must be a string of nanoseconds since the Unix epoch".to_owned()));
     };
-    let Some(Value::Text(line)) = part()? else {
-        return Ok(Err("an entry has no line that is a text".to_owned()));
+    let Some(JsonToken::String(line)) = next_item()? else {
+        return Ok(Err("entry line is missing or is not a string".to_owned()));
     };
-    let line = sent(line, fields);
-    let metadata = part()?;
+    let line = unescaped_text(line, fields);
+    let metadata = next_item()?;
     match metadata {
-        None | Some(Value::Null) => {}
-        Some(Value::Object) => {
-            if let Err(reason) = metadata_of_json(json, fields)? {
+        None | Some(JsonToken::Null) => {}
+        Some(JsonToken::Object) => {
+            if let Err(reason) = decode_json_metadata(json, fields)? {
                 return Ok(Err(reason));
             }
         }
-        Some(_) => return Ok(Err("an entry's metadata is no object".to_owned())),
+        Some(_) => return Ok(Err("entry metadata must be a JSON object".to_owned())),
     }
     Ok(Ok((time_ns, line)))
 }
 
-fn metadata_of_json<'a>(
-    json: &mut Json<'a>,
-    fields: &mut Fields<'a>,
+fn decode_json_metadata<'a>(
+    json: &mut JsonReader<'a>,
+    fields: &mut RecordFields<'a>,
 ) -> Result<Result<(), String>, JsonError> {
     let mut is_first = true;
-    while let Some(name) = json.member(&mut is_first)? {
-        let Value::Text(value) = json.value()? else {
-            return Ok(Err(format!("metadata {:?} is no text", super::short(&name.text()))));
+    while let Some(name) = json.next_member(&mut is_first)? {
+        let JsonToken::String(value) = json.next_token()? else {
+            return Ok(Err(format!(
+                "the value of metadata field {:?} must be a string",
+                super::truncate_for_message(&name.unescape())
+            )));
         };
-        let name = match name.plain() {
-            Some(name) => fields.name(name),
-            None => fields.made_name(&name.text()),
+        let name = match name.as_unescaped() {
+            Some(name) => fields.sanitize_name(name),
+            None => fields.sanitize_name_copied(&name.unescape()),
         };
-        let value = sent(value, fields);
+        let value = unescaped_text(value, fields);
         fields.push(name, value);
     }
     Ok(Ok(()))
 }
 
 /// Reads `{"ts": "<RFC 3339>", "line": "<line>"}`, the format of early Loki clients.
-fn old_entry<'a>(json: &mut Json<'a>, fields: &mut Fields<'a>) -> Result<Entry<'a>, JsonError> {
+fn decode_legacy_entry<'a>(
+    json: &mut JsonReader<'a>,
+    fields: &mut RecordFields<'a>,
+) -> Result<EntryResult<'a>, JsonError> {
     let (mut time, mut line, mut is_first) = (None, None, true);
-    if json.value()? != Value::Object {
-        return Ok(Err("an entry is no object with \"ts\" and \"line\"".to_owned()));
+    if json.next_token()? != JsonToken::Object {
+        return Ok(Err("entry must be an object with \"ts\" and \"line\"".to_owned()));
     }
-    while let Some(name) = json.member(&mut is_first)? {
-        match (name.plain(), *json) {
-            (Some("ts"), mut at) => {
-                time = if let Value::Text(text) = at.value()? { rfc3339(&text.text()) } else { None }
+    while let Some(name) = json.next_member(&mut is_first)? {
+        match (name.as_unescaped(), *json) {
+            (Some("ts"), mut value_reader) => {
+                time = if let JsonToken::String(text) = value_reader.next_token()? {
+                    parse_rfc3339(&text.unescape())
+                } else {
+                    None
+                }
             }
-            (Some("line"), mut at) => {
-                line = if let Value::Text(text) = at.value()? { Some(text) } else { None }
+            (Some("line"), mut value_reader) => {
+                line =
+                    if let JsonToken::String(text) = value_reader.next_token()? { Some(text) } else { None }
             }
             _ => {}
         }
-        json.skip()?;
+        json.skip_value()?;
     }
     Ok(match (time, line) {
-        (Some(time_ns), Some(line)) => Ok((time_ns, sent(line, fields))),
-        _ => Err("an entry has no \"ts\" with a time or no \"line\" with a text".to_owned()),
+        (Some(time_ns), Some(line)) => Ok((time_ns, unescaped_text(line, fields))),
+        _ => Err("entry must have an RFC 3339 timestamp in \"ts\" and a string in \"line\"".to_owned()),
     })
 }

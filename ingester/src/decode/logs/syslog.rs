@@ -4,8 +4,8 @@
 use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 
-use super::time::{days, rfc3339, year_of};
-use super::{Fields, Recorder, Stream, Text};
+use super::time::{days_since_epoch, parse_rfc3339, year_from_days};
+use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
 const SEVERITIES: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
@@ -22,10 +22,10 @@ const MONTHS: [&str; 12] =
 const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
 const MAX_TAG_BYTES: usize = 64;
 /// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
-const MAX_TAG_WITH_PROCESS_BYTES: usize = 255;
+const MAX_TAG_WITH_PID_BYTES: usize = 255;
 
 /// Maps a syslog severity number to a log level.
-pub(super) fn level(severity: u8) -> &'static str {
+pub(super) fn severity_to_level(severity: u8) -> &'static str {
     match severity {
         0 => "fatal",
         1..=3 => "error",
@@ -37,7 +37,7 @@ pub(super) fn level(severity: u8) -> &'static str {
 
 /// Information about a message that comes from the listener instead of the message itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin<'a> {
+pub struct MessageContext<'a> {
     /// The client's address, used if the message has no hostname.
     pub address: &'a str,
     /// UTC offset in seconds for timestamps without a time zone.
@@ -48,27 +48,27 @@ pub struct Origin<'a> {
 
 /// The parsed fields of a message. Missing strings are empty.
 #[derive(Debug, Default, PartialEq)]
-struct Parts<'a> {
+struct SyslogFields<'a> {
     time_ns: Option<i64>,
     /// The timestamp as the client wrote it.
     timestamp: &'a str,
     host: &'a str,
     app: &'a str,
-    process: &'a str,
-    id: &'a str,
-    data: &'a str,
+    proc_id: &'a str,
+    msg_id: &'a str,
+    structured_data: &'a str,
     text: &'a str,
 }
 
 /// Decodes syslog messages, reusing one field buffer.
 #[derive(Default)]
-pub struct Decoder {
-    made: Fields<'static>,
+pub struct SyslogDecoder {
+    field_buffer: RecordFields<'static>,
     /// Set when a batch is decoded again: the timestamps that the data nodes accepted the first time.
     accepted_ms: Option<RangeInclusive<i64>>,
 }
 
-impl Decoder {
+impl SyslogDecoder {
     /// Returns a decoder for the second write of a batch. It skips messages with a timestamp in
     /// `accepted_ms`, which are already stored, and gives all others the arrival time.
     pub(crate) fn for_rejected(accepted_ms: RangeInclusive<i64>) -> Self {
@@ -80,93 +80,102 @@ impl Decoder {
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the budget is exhausted.
-    pub fn decode(&mut self, message: &str, origin: Origin<'_>, out: &mut Recorder<'_>) -> Result<(), Error> {
+    pub fn decode(
+        &mut self,
+        message: &str,
+        context: MessageContext<'_>,
+        collector: &mut RecordCollector<'_>,
+    ) -> Result<(), Error> {
         let message = message.trim_end_matches(['\n', '\r', '\0']);
-        let (priority, rest) = priority(message);
-        let parts = rfc5424(rest).unwrap_or_else(|| rfc3164(rest, origin.offset_seconds, out.now_ns));
-        let mut time_ns = parts.time_ns.unwrap_or(out.now_ns);
-        if time_ns > out.now_ns.saturating_add(MAX_FUTURE_NS) {
-            time_ns = out.now_ns;
+        let (priority, rest) = split_priority(message);
+        let parsed = parse_rfc5424(rest)
+            .unwrap_or_else(|| parse_rfc3164(rest, context.offset_seconds, collector.now_ns));
+        let mut time_ns = parsed.time_ns.unwrap_or(collector.now_ns);
+        if time_ns > collector.now_ns.saturating_add(MAX_FUTURE_NS) {
+            time_ns = collector.now_ns;
         }
         if let Some(accepted_ms) = &self.accepted_ms {
             if accepted_ms.contains(&time_ns.div_euclid(1_000_000)) {
                 return Ok(());
             }
-            time_ns = out.now_ns;
+            time_ns = collector.now_ns;
         }
-        let host = if parts.host.is_empty() { origin.address } else { parts.host };
+        let host = if parsed.host.is_empty() { context.address } else { parsed.host };
         let stream =
-            Stream::new(vec![("app_name", parts.app), ("hostname", host)]).map_err(Error::Invalid)?;
-        let mut fields = std::mem::take(&mut self.made).recycled();
-        structured_data(parts.data, &mut fields);
-        fields.push_sent("proc_id", parts.process);
-        fields.push_sent("msg_id", parts.id);
-        fields.push_sent("facility", FACILITIES.get(usize::from(priority >> 3)).copied().unwrap_or_default());
-        fields.push_sent("severity", SEVERITIES[usize::from(priority & 7)]);
-        fields.push_sent(super::LEVEL, level(priority & 7));
-        if parts.time_ns.is_some_and(|sent_ns| sent_ns != time_ns) {
-            fields.push_sent("original_timestamp", parts.timestamp);
+            LogStream::new(vec![("app_name", parsed.app), ("hostname", host)]).map_err(Error::Invalid)?;
+        let mut fields = std::mem::take(&mut self.field_buffer).recycle();
+        push_structured_data(parsed.structured_data, &mut fields);
+        fields.push_borrowed("proc_id", parsed.proc_id);
+        fields.push_borrowed("msg_id", parsed.msg_id);
+        fields.push_borrowed(
+            "facility",
+            FACILITIES.get(usize::from(priority >> 3)).copied().unwrap_or_default(),
+        );
+        fields.push_borrowed("severity", SEVERITIES[usize::from(priority & 7)]);
+        fields.push_borrowed(super::LEVEL_FIELD, severity_to_level(priority & 7));
+        if parsed.time_ns.is_some_and(|sent_ns| sent_ns != time_ns) {
+            fields.push_borrowed("original_timestamp", parsed.timestamp);
         }
-        if origin.is_truncated {
-            fields.push_sent("truncated", "true");
+        if context.is_truncated {
+            fields.push_borrowed("truncated", "true");
         }
-        out.record(&stream, time_ns, parts.text, &[], &fields)?;
-        self.made = fields.recycled();
+        collector.push_record(&stream, time_ns, parsed.text, &[], &fields)?;
+        self.field_buffer = fields.recycle();
         Ok(())
     }
 }
 
 /// Splits off a leading priority such as `<13>`, or returns the default priority.
-fn priority(message: &str) -> (u8, &str) {
-    let read = || {
+fn split_priority(message: &str) -> (u8, &str) {
+    let parse = || {
         let (number, rest) = message.strip_prefix('<')?.split_once('>')?;
         let number = number.parse::<u8>().ok().filter(|number| *number < 192)?;
         Some((number, rest))
     };
-    read().unwrap_or((DEFAULT_PRIORITY, message))
+    parse().unwrap_or((DEFAULT_PRIORITY, message))
 }
 
 /// Splits `text` at the first space.
-fn word(text: &str) -> (&str, &str) {
+fn split_word(text: &str) -> (&str, &str) {
     text.split_once(' ').unwrap_or((text, ""))
 }
 
 /// Parses an RFC 3339 timestamp. Rejects a bare date, because the time of day may follow as the next word.
-fn date_and_time(word: &str) -> Option<i64> {
-    rfc3339(word).filter(|_| word.contains(':'))
+fn parse_date_time(word: &str) -> Option<i64> {
+    parse_rfc3339(word).filter(|_| word.contains(':'))
 }
 
 /// Parses `1 TIME HOST APP PROCID MSGID DATA TEXT`, in which `-` marks an empty field.
-fn rfc5424(message: &str) -> Option<Parts<'_>> {
+fn parse_rfc5424(message: &str) -> Option<SyslogFields<'_>> {
     let rest = message.strip_prefix("1 ")?;
-    let (time, rest) = word(rest);
-    let time_ns = if time == "-" { None } else { Some(date_and_time(time)?) };
-    let said = |text| if text == "-" { "" } else { text };
-    let (host, rest) = word(rest);
-    let (app, rest) = word(rest);
-    let (process, rest) = word(rest);
-    let (id, rest) = word(rest);
-    let (data, text) = split_data(rest);
-    Some(Parts {
+    let (time, rest) = split_word(rest);
+    let time_ns = if time == "-" { None } else { Some(parse_date_time(time)?) };
+    let nil_to_empty = |text| if text == "-" { "" } else { text };
+    let (host, rest) = split_word(rest);
+    let (app, rest) = split_word(rest);
+    let (proc_id, rest) = split_word(rest);
+    let (msg_id, rest) = split_word(rest);
+    let (structured_data, text) = split_structured_data(rest);
+    Some(SyslogFields {
         time_ns,
         timestamp: time,
-        host: said(host),
-        app: said(app),
-        process: said(process),
-        id: said(id),
-        data,
+        host: nil_to_empty(host),
+        app: nil_to_empty(app),
+        proc_id: nil_to_empty(proc_id),
+        msg_id: nil_to_empty(msg_id),
+        structured_data,
         // When rsyslog relays a message, it keeps the space that followed the tag.
         text: text.strip_prefix(['\u{feff}', ' ']).unwrap_or(text),
     })
 }
 
 /// Splits `text` into its structured data (`-` or `[id name="value"][…]`) and the message text.
-fn split_data(text: &str) -> (&str, &str) {
+fn split_structured_data(text: &str) -> (&str, &str) {
     if let Some(rest) = text.strip_prefix('-') {
         return ("", rest.strip_prefix(' ').unwrap_or(rest));
     }
     let (mut is_inside, mut is_quoted, mut is_escaped) = (false, false, false);
-    for (at, byte) in text.bytes().enumerate() {
+    for (offset, byte) in text.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\\' if is_quoted => is_escaped = true,
@@ -174,7 +183,7 @@ fn split_data(text: &str) -> (&str, &str) {
             b']' if !is_quoted => is_inside = false,
             b'[' if !is_inside => is_inside = true,
             _ if is_inside => {}
-            _ => return (&text[..at], text[at..].strip_prefix(' ').unwrap_or(&text[at..])),
+            _ => return (&text[..offset], text[offset..].strip_prefix(' ').unwrap_or(&text[offset..])),
         }
     }
     // Unterminated structured data is treated as message text.
@@ -182,28 +191,31 @@ fn split_data(text: &str) -> (&str, &str) {
 }
 
 /// Adds each structured data parameter as a field named `<element>_<parameter>`.
-fn structured_data<'a>(data: &'a str, fields: &mut Fields<'a>) {
-    let mut rest = data;
+fn push_structured_data<'a>(structured_data: &'a str, fields: &mut RecordFields<'a>) {
+    let mut rest = structured_data;
     while let Some(element) = rest.strip_prefix('[') {
         let Some(end) = element.find([' ', ']']) else { return };
-        let outer = fields.name(&element[..end]);
+        let outer = fields.sanitize_name(&element[..end]);
         rest = &element[end..];
         while let Some(parameter) = rest.strip_prefix(' ') {
             let Some((name, value)) = parameter.split_once("=\"") else { return };
-            let name = fields.inner_name(outer, name.trim());
-            let Some(end) = end_of_value(value) else { return };
+            let name = fields.nested_name(outer, name.trim());
+            let Some(end) = find_value_end(value) else { return };
             let raw = &value[..end];
-            let value_text =
-                if raw.contains('\\') { fields.make(|out| unescape(raw, out)) } else { Text::Sent(raw) };
+            let value_text = if raw.contains('\\') {
+                fields.write_text(|out| unescape(raw, out))
+            } else {
+                FieldText::Borrowed(raw)
+            };
             fields.push(name, value_text);
             rest = &value[end + 1..];
         }
-        let Some(behind) = rest.strip_prefix(']') else { return };
-        rest = behind;
+        let Some(after_element) = rest.strip_prefix(']') else { return };
+        rest = after_element;
     }
 }
 
-fn end_of_value(text: &str) -> Option<usize> {
+fn find_value_end(text: &str) -> Option<usize> {
     let mut is_escaped = false;
     text.bytes().position(|byte| {
         let is_end = byte == b'"' && !is_escaped;
@@ -226,31 +238,31 @@ fn unescape(raw: &str, out: &mut String) {
 }
 
 /// Parses `TIME HOST APP[PROCID]: TEXT`, in which any part except the text may be missing.
-fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
+fn parse_rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> SyslogFields<'_> {
     let message = message.trim_start();
-    let (time_ns, rest) = match old_time(message, offset_seconds, now_ns) {
+    let (time_ns, rest) = match parse_bsd_timestamp(message, offset_seconds, now_ns) {
         Some((time_ns, rest)) => (Some(time_ns), rest),
         None => {
-            let (first, rest) = word(message);
-            match date_and_time(first) {
+            let (first, rest) = split_word(message);
+            match parse_date_time(first) {
                 Some(time_ns) => (Some(time_ns), rest),
                 None => (None, message),
             }
         }
     };
     let timestamp = message[..message.len() - rest.len()].trim_end();
-    let mut parts = Parts { time_ns, timestamp, text: rest, ..Parts::default() };
+    let mut parsed = SyslogFields { time_ns, timestamp, text: rest, ..SyslogFields::default() };
     // Without a timestamp, a hostname cannot be distinguished from the first word of the text.
     if time_ns.is_some()
         && let Some((host, rest)) = rest.split_once(' ')
         && is_hostname(host)
     {
-        (parts.host, parts.text) = (host, rest);
+        (parsed.host, parsed.text) = (host, rest);
     }
-    if let Some((app, process, text)) = tag(parts.text) {
-        (parts.app, parts.process, parts.text) = (app, process, text);
+    if let Some((app, proc_id, text)) = split_tag(parsed.text) {
+        (parsed.app, parsed.proc_id, parsed.text) = (app, proc_id, text);
     }
-    parts
+    parsed
 }
 
 /// Returns whether a word can be a hostname or a tag, as opposed to the start of JSON, XML, CEF or
@@ -268,12 +280,12 @@ fn is_hostname(word: &str) -> bool {
 /// A process ID identifies a tag reliably, so any name may precede it, such as Docker's `IMAGE:VERSION`.
 /// Without a process ID, the only colon must end the word, and the name must contain a letter. That excludes
 /// URLs, times of day and the sequence numbers of Cisco devices.
-fn tag(text: &str) -> Option<(&str, &str, &str)> {
+fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
     let (name, rest) = text.split_at(text.find([' ', '[']).unwrap_or(text.len()));
-    let (app, process, rest) = match rest.strip_prefix('[') {
-        Some(inside) if name.len() <= MAX_TAG_WITH_PROCESS_BYTES => {
-            let (process, rest) = inside.split_once(']')?;
-            (name, process, rest.strip_prefix(':')?)
+    let (app, proc_id, rest) = match rest.strip_prefix('[') {
+        Some(inside) if name.len() <= MAX_TAG_WITH_PID_BYTES => {
+            let (proc_id, rest) = inside.split_once(']')?;
+            (name, proc_id, rest.strip_prefix(':')?)
         }
         _ => {
             let app = name.strip_suffix(':')?;
@@ -283,27 +295,27 @@ fn tag(text: &str) -> Option<(&str, &str, &str)> {
             (app, "", rest)
         }
     };
-    is_identifier(app).then(|| (app, process, rest.strip_prefix(' ').unwrap_or(rest)))
+    is_identifier(app).then(|| (app, proc_id, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
 /// Parses a timestamp such as `Dec  3 12:04:05`, choosing the year that puts it closest to `now_ns`. Also
 /// returns the remaining text.
-fn old_time(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(i64, &str)> {
+fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(i64, &str)> {
     let (month, rest) = (text.get(..3)?, text.get(3..)?.strip_prefix(' ')?);
-    let month = MONTHS.iter().position(|known| *known == month)? as i64 + 1;
-    let (day, rest) = word(rest.trim_start());
-    let (clock, rest) = word(rest);
+    let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
+    let (day, rest) = split_word(rest.trim_start());
+    let (clock, rest) = split_word(rest);
     let mut numbers = clock.trim_end_matches(':').splitn(3, ':').map(|part| part.parse::<f64>().ok());
     let (hour, minute, second) = (numbers.next()??, numbers.next()??, numbers.next()??);
     if !(0.0..24.0).contains(&hour) || !(0.0..60.0).contains(&minute) || !(0.0..61.0).contains(&second) {
         return None;
     }
-    let in_day = ((hour * 3600.0 + minute * 60.0 + second) * 1e6).round() as i64 * 1000;
+    let time_of_day_ns = ((hour * 3600.0 + minute * 60.0 + second) * 1e6).round() as i64 * 1000;
     let day = day.parse().ok()?;
-    let this_year = year_of(now_ns.div_euclid(86_400_000_000_000));
-    let times = (this_year - 1..=this_year + 1).filter_map(|year| {
-        let seconds = days(year, month, day)? * 86_400 - offset_seconds;
-        seconds.checked_mul(1_000_000_000)?.checked_add(in_day)
+    let this_year = year_from_days(now_ns.div_euclid(86_400_000_000_000));
+    let candidates = (this_year - 1..=this_year + 1).filter_map(|year| {
+        let seconds = days_since_epoch(year, month, day)? * 86_400 - offset_seconds;
+        seconds.checked_mul(1_000_000_000)?.checked_add(time_of_day_ns)
     });
-    Some((times.min_by_key(|time| time.abs_diff(now_ns))?, rest))
+    Some((candidates.min_by_key(|time| time.abs_diff(now_ns))?, rest))
 }

@@ -4,7 +4,7 @@
 ///
 /// As in Elasticsearch's default date format, the seconds, the minutes or the whole time of day may be
 /// omitted, and the default zone is UTC. A space may replace the `T` or precede the zone.
-pub(super) fn rfc3339(text: &str) -> Option<i64> {
+pub(super) fn parse_rfc3339(text: &str) -> Option<i64> {
     let bytes = text.trim().as_bytes();
     let number = |from: usize, digits: usize| -> Option<i64> {
         bytes
@@ -15,7 +15,7 @@ pub(super) fn rfc3339(text: &str) -> Option<i64> {
     if bytes.get(4) != Some(&b'-') || bytes.get(7) != Some(&b'-') {
         return None;
     }
-    let mut seconds = days(number(0, 4)?, number(5, 2)?, number(8, 2)?)? * 86_400;
+    let mut seconds = days_since_epoch(number(0, 4)?, number(5, 2)?, number(8, 2)?)? * 86_400;
     let mut end: usize = 10;
     for (separator, max, unit_seconds) in [(b'T', 23, 3600), (b':', 59, 60), (b':', 60, 1)] {
         match bytes.get(end) {
@@ -34,7 +34,7 @@ pub(super) fn rfc3339(text: &str) -> Option<i64> {
     }
     let zone = rest.trim_ascii_start();
     if zone != b"UTC" {
-        seconds -= offset(zone)?;
+        seconds -= parse_zone(zone)?;
     }
     seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
 }
@@ -47,7 +47,7 @@ fn split_fraction(bytes: &[u8]) -> (i64, &[u8]) {
 }
 
 /// Parses `Z`, `+01:00`, `+0100` or `+01` into seconds east of UTC. An empty zone is UTC.
-fn offset(zone: &[u8]) -> Option<i64> {
+fn parse_zone(zone: &[u8]) -> Option<i64> {
     let (sign, digits) = match zone.split_first() {
         None | Some((b'Z' | b'z', [])) => return Some(0),
         Some((b'+', digits)) => (1, digits),
@@ -67,58 +67,58 @@ fn offset(zone: &[u8]) -> Option<i64> {
 }
 
 /// Like [`parse_zone`], but rejects an empty string.
-pub(super) fn offset_seconds(zone: &str) -> Option<i64> {
-    offset(zone.as_bytes()).filter(|_| !zone.is_empty())
+pub(super) fn parse_utc_offset(zone: &str) -> Option<i64> {
+    parse_zone(zone.as_bytes()).filter(|_| !zone.is_empty())
 }
 
 /// Returns the number of days from 1970-01-01 to a date, or `None` if the date is invalid.
-pub(super) fn days(year: i64, month: i64, day: i64) -> Option<i64> {
+pub(super) fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let longest = match month {
+    let days_in_month = match month {
         2 => 28 + i64::from(is_leap),
         4 | 6 | 9 | 11 => 30,
         1..=12 => 31,
         _ => return None,
     };
-    if !(1..=longest).contains(&day) {
+    if !(1..=days_in_month).contains(&day) {
         return None;
     }
     // Start the year in March, so that the leap day is its last day.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leaps = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    Some(year * 365 + leaps + (153 * month + 2) / 5 + day - 1 - 719_468)
+    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
+    Some(year * 365 + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468)
 }
 
 /// Returns the year of the day that is `epoch_days` days after 1970-01-01.
-pub(super) fn year_of(days_since_1970: i64) -> i64 {
-    let guess = 1969 + days_since_1970.div_euclid(366);
+pub(super) fn year_from_days(epoch_days: i64) -> i64 {
+    let guess = 1969 + epoch_days.div_euclid(366);
     (guess..guess + 200)
-        .take_while(|year| days(*year, 1, 1).is_some_and(|first| first <= days_since_1970))
+        .take_while(|year| days_since_epoch(*year, 1, 1).is_some_and(|first| first <= epoch_days))
         .last()
         .unwrap_or(guess)
 }
 
 /// Parses a Unix timestamp into nanoseconds. The unit (seconds, milliseconds, microseconds or nanoseconds) is
 /// inferred from the magnitude.
-pub(super) fn since_1970(number: &str) -> Option<i64> {
+pub(super) fn parse_epoch_timestamp(number: &str) -> Option<i64> {
     // Formatting a float removes its exponent.
-    decimal_since_1970(number).or_else(|| decimal_since_1970(&number.parse::<f64>().ok()?.to_string()))
+    parse_decimal_epoch(number).or_else(|| parse_decimal_epoch(&number.parse::<f64>().ok()?.to_string()))
 }
 
 /// [`parse_epoch_timestamp`] for a number without an exponent. Uses integers, because a float cannot
 /// represent nanoseconds exactly.
-fn decimal_since_1970(number: &str) -> Option<i64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let whole = whole.parse::<i64>().ok()?;
+fn parse_decimal_epoch(number: &str) -> Option<i64> {
+    let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let integer = integer.parse::<i64>().ok()?;
     let (billionths, []) = split_fraction(fraction.as_bytes()) else { return None };
-    let factor = match whole.unsigned_abs() {
+    let factor = match integer.unsigned_abs() {
         0..100_000_000_000 => 1_000_000_000,
         100_000_000_000..100_000_000_000_000 => 1_000_000,
         100_000_000_000_000..100_000_000_000_000_000 => 1000,
         _ => 1,
     };
     let nanos = billionths * factor / 1_000_000_000;
-    whole.checked_mul(factor)?.checked_add(if number.starts_with('-') { -nanos } else { nanos })
+    integer.checked_mul(factor)?.checked_add(if number.starts_with('-') { -nanos } else { nanos })
 }
 
 #[cfg(test)]
@@ -126,24 +126,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_days_since_1970() {
+    fn converts_dates_to_epoch_days() {
         assert_eq!(
-            (days(1970, 1, 1), days(2000, 3, 1), days(1969, 12, 31)),
+            (days_since_epoch(1970, 1, 1), days_since_epoch(2000, 3, 1), days_since_epoch(1969, 12, 31)),
             (Some(0), Some(11_017), Some(-1))
         );
         for (year, month, day) in [(2023, 2, 29), (1900, 2, 29), (2024, 13, 1), (2024, 0, 1), (2024, 4, 31)] {
-            assert_eq!(days(year, month, day), None);
+            assert_eq!(days_since_epoch(year, month, day), None);
         }
-        let mut day = days(1965, 1, 1).unwrap();
+        let mut day = days_since_epoch(1965, 1, 1).unwrap();
         for year in 1965..2300 {
-            let len = 365 + i64::from(days(year, 2, 29).is_some());
-            assert_eq!((days(year, 1, 1), year_of(day), year_of(day + len - 1)), (Some(day), year, year));
+            let len = 365 + i64::from(days_since_epoch(year, 2, 29).is_some());
+            assert_eq!(
+                (days_since_epoch(year, 1, 1), year_from_days(day), year_from_days(day + len - 1)),
+                (Some(day), year, year)
+            );
             day += len;
         }
     }
 
     #[test]
-    fn times_come_in_many_forms() {
+    fn parses_supported_timestamp_formats() {
         const T: i64 = 1_734_480_000_000_000_000;
         for text in [
             "2024-12-18T00:00:00Z",
@@ -158,9 +161,9 @@ mod tests {
             "2024-12-18 01:00:00 +0100",
             "2024-12-18 00:00:00.000 UTC",
         ] {
-            assert_eq!(rfc3339(text), Some(T), "{text}");
+            assert_eq!(parse_rfc3339(text), Some(T), "{text}");
         }
-        assert_eq!(rfc3339("2024-12-18T00:00:00.1234567891Z"), Some(T + 123_456_789));
+        assert_eq!(parse_rfc3339("2024-12-18T00:00:00.1234567891Z"), Some(T + 123_456_789));
         for text in [
             "",
             "2024-12-18T",
@@ -172,14 +175,14 @@ mod tests {
             "9999-12-18T00:00:00Z",
             "2024-12-18T00:00.5",
         ] {
-            assert_eq!(rfc3339(text), None, "{text}");
+            assert_eq!(parse_rfc3339(text), None, "{text}");
         }
         for number in
             ["1734480000", "1734480000000", "1734480000000000", "1734480000000000000", "1734480000.0"]
         {
-            assert_eq!(since_1970(number), Some(T), "{number}");
+            assert_eq!(parse_epoch_timestamp(number), Some(T), "{number}");
         }
-        assert_eq!(since_1970("x"), None);
+        assert_eq!(parse_epoch_timestamp("x"), None);
     }
 
     #[test]
@@ -195,7 +198,7 @@ mod tests {
             ("1e300", None),
             ("NaN", None),
         ] {
-            assert_eq!(since_1970(number), expected, "{number}");
+            assert_eq!(parse_epoch_timestamp(number), expected, "{number}");
         }
     }
 }

@@ -7,35 +7,35 @@ use opentelemetry_proto::tonic::metrics::v1::{Metric, NumberDataPoint, ResourceM
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 
-use super::super::Allowance;
-use super::check::check_piece;
+use super::super::DecodeBudget;
+use super::check::validate_submessage;
 use super::schema;
 use crate::error::Error;
 
-fn piece<M: Message + Default>(
-    schema: &'static schema::Message,
+fn validate_and_decode<M: Message + Default>(
+    schema: &'static schema::MessageSchema,
     level: u32,
     bytes: &[u8],
-    allowance: &mut Allowance,
+    budget: &mut DecodeBudget,
 ) -> Result<M, Error> {
-    check_piece(schema, level, bytes, allowance)?;
+    validate_submessage(schema, level, bytes, budget)?;
     M::decode(bytes).map_err(|error| Error::Invalid(format!("body is not an OTLP metrics request: {error}")))
 }
 
-macro_rules! pieces {
+macro_rules! message_decoders {
     ($($(#[$doc:meta])* $name:ident: $message:ty, $schema:ident at $level:literal;)*) => {$(
         $(#[$doc])*
         ///
         /// # Errors
         /// [`Error::Invalid`], naming the malformed message, or [`Error::TooLarge`] if the budget is
         /// exhausted.
-        pub(crate) fn $name(bytes: &[u8], allowance: &mut Allowance) -> Result<$message, Error> {
-            piece(&schema::$schema, $level, bytes, allowance)
+        pub(crate) fn $name(bytes: &[u8], budget: &mut DecodeBudget) -> Result<$message, Error> {
+            validate_and_decode(&schema::$schema, $level, bytes, budget)
         }
     )*};
 }
 
-pieces! {
+message_decoders! {
     /// Decodes an entire request.
     request: ExportMetricsServiceRequest, METRICS_REQUEST at 0;
     /// Decodes the metrics of one resource.
@@ -56,6 +56,6 @@ pieces! {
 ///
 /// # Errors
 /// Same as [`metric`].
-pub(crate) fn check_pair(bytes: &[u8], allowance: &mut Allowance) -> Result<(), Error> {
-    check_piece(&schema::KEY_VALUE, 4, bytes, allowance)
+pub(crate) fn check_metadata_attribute(bytes: &[u8], budget: &mut DecodeBudget) -> Result<(), Error> {
+    validate_submessage(&schema::KEY_VALUE, 4, bytes, budget)
 }

@@ -14,32 +14,32 @@ use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use tricord_model::protobuf::put;
 
-use super::Signal;
-use super::schema::{Field, Kind, LOG_RECORD, METRIC, Message, SPAN};
-use crate::decode::labels::short;
+use super::OtlpSignal;
+use super::schema::{FieldKind, FieldSchema, LOG_RECORD, METRIC, MessageSchema, SPAN};
+use crate::decode::labels::truncate_for_message;
 use crate::error::Error;
 
 /// Converts a JSON request to protobuf.
 ///
 /// # Errors
 /// [`Error::Invalid`] with the line and column of the error.
-pub fn to_protobuf(signal: Signal, json: &[u8]) -> Result<Vec<u8>, Error> {
+pub fn to_protobuf(signal: OtlpSignal, json: &[u8]) -> Result<Vec<u8>, Error> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let mut out = Vec::with_capacity(json.len() / 2);
     let invalid = |error| Error::Invalid(format!("body is not valid OTLP JSON: {error}"));
     // serde_json limits nesting to 128 levels.
     let mut deserializer = serde_json::Deserializer::from_slice(json);
-    let seen = Seen::default();
-    Object { schema: signal.request(), out: &mut out, seen: &seen }
+    let stats = ParseStats::default();
+    MessageVisitor { schema: signal.request_schema(), out: &mut out, stats: &stats }
         .deserialize(&mut deserializer)
         .map_err(invalid)?;
     deserializer.end().map_err(invalid)?;
-    match seen.unknown.take() {
-        Some(unknown) if !seen.items.get() => {
-            let expected = signal.request().fields.first().map_or("", |field| field.json);
+    match stats.first_unknown_field.take() {
+        Some(unknown) if !stats.has_items.get() => {
+            let expected = signal.request_schema().fields.first().map_or("", |field| field.json_name);
             Err(Error::Invalid(format!(
-                "body has {unknown:?}, which is not known, and nothing to store: {expected:?} is expected here (metrics go \
-                 to /v1/metrics, spans to /v1/traces, log records to /v1/logs)"
+                "body has unknown field {unknown:?} and nothing to store; expected {expected:?} (send \
+                 metrics to /v1/metrics, spans to /v1/traces and logs to /v1/logs)"
             )))
         }
         _ => Ok(out),
@@ -50,21 +50,21 @@ pub fn to_protobuf(signal: Signal, json: &[u8]) -> Result<Vec<u8>, Error> {
 /// clients may send them. If nothing else is present, they probably contain the client's data, and a success
 /// response would hide its loss.
 #[derive(Default)]
-struct Seen {
+struct ParseStats {
     /// Whether the request has a metric, a span or a log record.
-    items: Cell<bool>,
+    has_items: Cell<bool>,
     /// The first field that is not in the schema.
-    unknown: RefCell<Option<String>>,
+    first_unknown_field: RefCell<Option<String>>,
 }
 
 /// Converts a JSON object to the fields of a protobuf message.
-struct Object<'a> {
-    schema: &'static Message,
+struct MessageVisitor<'a> {
+    schema: &'static MessageSchema,
     out: &'a mut Vec<u8>,
-    seen: &'a Seen,
+    stats: &'a ParseStats,
 }
 
-impl<'de> DeserializeSeed<'de> for Object<'_> {
+impl<'de> DeserializeSeed<'de> for MessageVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -72,7 +72,7 @@ impl<'de> DeserializeSeed<'de> for Object<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Object<'_> {
+impl<'de> Visitor<'de> for MessageVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -80,15 +80,20 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let Self { schema, out, seen } = self;
+        let Self { schema, out, stats } = self;
         if [&METRIC, &SPAN, &LOG_RECORD].iter().any(|item| std::ptr::eq(*item, schema)) {
-            seen.items.set(true);
+            stats.has_items.set(true);
         }
         while let Some(name) = map.next_key::<std::borrow::Cow<'de, str>>()? {
-            match schema.named(&name) {
-                Some(field) => map.next_value_seed(Value { field, out: &mut *out, seen, inside: false })?,
+            match schema.field_by_json_name(&name) {
+                Some(field) => {
+                    map.next_value_seed(FieldVisitor { field, out: &mut *out, stats, is_element: false })?
+                }
                 None => {
-                    seen.unknown.borrow_mut().get_or_insert_with(|| short(&name).to_owned());
+                    stats
+                        .first_unknown_field
+                        .borrow_mut()
+                        .get_or_insert_with(|| truncate_for_message(&name).to_owned());
                     map.next_value::<IgnoredAny>()?;
                 }
             }
@@ -98,15 +103,15 @@ impl<'de> Visitor<'de> for Object<'_> {
 }
 
 /// Converts the JSON value of one field, or each element of a repeated field.
-struct Value<'a> {
-    field: &'static Field,
+struct FieldVisitor<'a> {
+    field: &'static FieldSchema,
     out: &'a mut Vec<u8>,
-    seen: &'a Seen,
+    stats: &'a ParseStats,
     /// Whether this value is an element of a repeated field.
-    inside: bool,
+    is_element: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for Value<'_> {
+impl<'de> DeserializeSeed<'de> for FieldVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -114,144 +119,149 @@ impl<'de> DeserializeSeed<'de> for Value<'_> {
     }
 }
 
-impl Value<'_> {
-    fn varint(&mut self, value: u64) {
+impl FieldVisitor<'_> {
+    fn put_varint(&mut self, value: u64) {
         put::varint(self.field.number, value, self.out);
     }
 
-    fn fixed64(&mut self, value: u64) {
+    fn put_fixed64(&mut self, value: u64) {
         put::fixed64(self.field.number, value, self.out);
     }
 
-    fn unexpected<E: serde::de::Error>(&self, what: &str) -> E {
-        E::custom(format!("field {:?} does not take {what}", self.field.json))
+    fn type_error<E: serde::de::Error>(&self, found: &str) -> E {
+        E::custom(format!("field {:?} does not accept {found}", self.field.json_name))
     }
 
     /// Writes an integer in the field's encoding, or fails if the field is not an integer. `value` is in
     /// two's complement.
-    fn integer<E: serde::de::Error>(&mut self, value: u64) -> Result<(), E> {
+    fn put_integer<E: serde::de::Error>(&mut self, value: u64) -> Result<(), E> {
         match self.field.kind {
-            Kind::Varint | Kind::Enum(_) => self.varint(value),
-            Kind::Zigzag => {
+            FieldKind::Varint | FieldKind::Enum(_) => self.put_varint(value),
+            FieldKind::Zigzag => {
                 let value = value as i64;
-                self.varint(((value << 1) ^ (value >> 63)) as u64);
+                self.put_varint(((value << 1) ^ (value >> 63)) as u64);
             }
-            Kind::Fixed64 => self.fixed64(value),
-            Kind::Fixed32 => {
-                let value =
-                    u32::try_from(value).map_err(|_| self.unexpected::<E>("numbers beyond 32 bits"))?;
+            FieldKind::Fixed64 => self.put_fixed64(value),
+            FieldKind::Fixed32 => {
+                let value = u32::try_from(value)
+                    .map_err(|_| self.type_error::<E>("a number that exceeds 32 bits"))?;
                 put::fixed32(self.field.number, value, self.out);
             }
-            _ => return Err(self.unexpected("a number")),
+            _ => return Err(self.type_error("a number")),
         }
         Ok(())
     }
 }
 
-impl<'de> Visitor<'de> for Value<'_> {
+impl<'de> Visitor<'de> for FieldVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a value for {:?}", self.field.json)
+        write!(f, "a value for {:?}", self.field.json_name)
     }
 
     fn visit_unit<E: serde::de::Error>(self) -> Result<(), E> {
-        if self.inside { Err(self.unexpected("null inside its list")) } else { Ok(()) }
+        if self.is_element { Err(self.type_error("null as an array element")) } else { Ok(()) }
     }
 
     fn visit_bool<E: serde::de::Error>(mut self, value: bool) -> Result<(), E> {
         match self.field.kind {
-            Kind::Bool => {
-                self.varint(u64::from(value));
+            FieldKind::Bool => {
+                self.put_varint(u64::from(value));
                 Ok(())
             }
-            _ => Err(self.unexpected("true or false")),
+            _ => Err(self.type_error("a boolean")),
         }
     }
 
     fn visit_u64<E: serde::de::Error>(mut self, value: u64) -> Result<(), E> {
         match self.field.kind {
-            Kind::Double => self.visit_f64(value as f64),
-            _ => self.integer(value),
+            FieldKind::Double => self.visit_f64(value as f64),
+            _ => self.put_integer(value),
         }
     }
 
     fn visit_i64<E: serde::de::Error>(mut self, value: i64) -> Result<(), E> {
         match self.field.kind {
-            Kind::Double => self.visit_f64(value as f64),
-            _ => self.integer(value as u64),
+            FieldKind::Double => self.visit_f64(value as f64),
+            _ => self.put_integer(value as u64),
         }
     }
 
     fn visit_f64<E: serde::de::Error>(mut self, value: f64) -> Result<(), E> {
         match self.field.kind {
-            Kind::Double => {
-                self.fixed64(value.to_bits());
+            FieldKind::Double => {
+                self.put_fixed64(value.to_bits());
                 Ok(())
             }
             // Some encoders write integers with an exponent or a zero fraction.
-            Kind::Varint | Kind::Zigzag | Kind::Fixed64 | Kind::Fixed32
+            FieldKind::Varint | FieldKind::Zigzag | FieldKind::Fixed64 | FieldKind::Fixed32
                 if value.fract() == 0.0 && value.abs() < 9e15 =>
             {
-                self.integer(value as i64 as u64)
+                self.put_integer(value as i64 as u64)
             }
-            _ => Err(self.unexpected("a fraction")),
+            _ => Err(self.type_error("a fraction")),
         }
     }
 
     fn visit_str<E: serde::de::Error>(mut self, text: &str) -> Result<(), E> {
         match self.field.kind {
-            Kind::Str => put::bytes(self.field.number, text.as_bytes(), self.out),
-            Kind::Id => {
-                let id = hex::decode(text).map_err(|_| self.unexpected::<E>("text that is not hex"))?;
+            FieldKind::Str => put::bytes(self.field.number, text.as_bytes(), self.out),
+            FieldKind::Id => {
+                let id = hex::decode(text).map_err(|_| self.type_error::<E>("a string that is not hex"))?;
                 put::bytes(self.field.number, &id, self.out);
             }
-            Kind::Bytes => {
+            FieldKind::Bytes => {
                 let bytes =
-                    decode_base64(text).ok_or_else(|| self.unexpected::<E>("text that is not base64"))?;
+                    decode_base64(text).ok_or_else(|| self.type_error::<E>("a string that is not base64"))?;
                 put::bytes(self.field.number, &bytes, self.out);
             }
-            Kind::Double => {
+            FieldKind::Double => {
                 let value: f64 =
-                    text.parse().map_err(|_| self.unexpected::<E>("text that is not a number"))?;
-                self.fixed64(value.to_bits());
+                    text.parse().map_err(|_| self.type_error::<E>("a string that is not a number"))?;
+                self.put_fixed64(value.to_bits());
             }
-            Kind::Enum(names) => match names.iter().find(|(name, _)| *name == text) {
-                Some((_, number)) => self.varint(*number),
-                None => return self.whole(text),
+            FieldKind::Enum(names) => match names.iter().find(|(name, _)| *name == text) {
+                Some((_, number)) => self.put_varint(*number),
+                None => return self.put_integer_string(text),
             },
-            Kind::Varint | Kind::Zigzag | Kind::Fixed64 | Kind::Fixed32 => return self.whole(text),
-            Kind::Bool | Kind::Message(_) => return Err(self.unexpected("text")),
+            FieldKind::Varint | FieldKind::Zigzag | FieldKind::Fixed64 | FieldKind::Fixed32 => {
+                return self.put_integer_string(text);
+            }
+            FieldKind::Bool | FieldKind::Message(_) => return Err(self.type_error("a string")),
         }
         Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let Self { field, out, seen, inside } = self;
-        if inside || !field.repeated {
-            return Err(A::Error::custom(format!("field {:?} does not take a list", field.json)));
+        let Self { field, out, stats, is_element } = self;
+        if is_element || !field.repeated {
+            return Err(A::Error::custom(format!("field {:?} does not accept an array", field.json_name)));
         }
-        while list.next_element_seed(Value { field, out: &mut *out, seen, inside: true })?.is_some() {}
+        while list
+            .next_element_seed(FieldVisitor { field, out: &mut *out, stats, is_element: true })?
+            .is_some()
+        {}
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        let Kind::Message(schema) = self.field.kind else { return Err(self.unexpected("an object")) };
-        if self.field.repeated && !self.inside {
-            return Err(self.unexpected("an object: it is a list"));
+        let FieldKind::Message(schema) = self.field.kind else { return Err(self.type_error("an object")) };
+        if self.field.repeated && !self.is_element {
+            return Err(self.type_error("an object; expected an array"));
         }
         let mut message = Vec::new();
-        Object { schema, out: &mut message, seen: self.seen }.visit_map(map)?;
+        MessageVisitor { schema, out: &mut message, stats: self.stats }.visit_map(map)?;
         put::bytes(self.field.number, &message, self.out);
         Ok(())
     }
 }
 
-impl Value<'_> {
+impl FieldVisitor<'_> {
     /// Writes an integer that was sent as a string.
-    fn whole<E: serde::de::Error>(&mut self, text: &str) -> Result<(), E> {
+    fn put_integer_string<E: serde::de::Error>(&mut self, text: &str) -> Result<(), E> {
         let value = text.parse::<u64>().or_else(|_| text.parse::<i64>().map(|value| value as u64));
-        self.integer(value.map_err(|_| self.unexpected::<E>("text that is not a whole number"))?)
+        self.put_integer(value.map_err(|_| self.type_error::<E>("a string that is not an integer"))?)
     }
 }
 

@@ -1,29 +1,29 @@
 //! Field tables for the OTLP messages, which drive validation and JSON conversion.
 
-use super::super::Allowance;
+use super::super::DecodeBudget;
 
 /// Describes a protobuf message type.
-pub(super) struct Message {
+pub(super) struct MessageSchema {
     /// Name for error messages.
     pub(super) name: &'static str,
     /// The known fields.
-    pub(super) fields: &'static [Field],
+    pub(super) fields: &'static [FieldSchema],
     /// Estimated memory use of one decoded message, in bytes.
     pub(super) cost: usize,
 }
 
 /// Describes a field of a message.
-pub(super) struct Field {
+pub(super) struct FieldSchema {
     pub(super) number: u32,
     /// The lowerCamelCase name used in JSON.
-    pub(super) json: &'static str,
-    pub(super) kind: Kind,
+    pub(super) json_name: &'static str,
+    pub(super) kind: FieldKind,
     pub(super) repeated: bool,
 }
 
 /// The type of a field.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum FieldKind {
     Str,
     /// Base64 in JSON.
     Bytes,
@@ -40,31 +40,31 @@ pub(super) enum Kind {
     Double,
     /// A number. Some clients send the value's name instead.
     Enum(&'static [(&'static str, u64)]),
-    Message(&'static Message),
+    Message(&'static MessageSchema),
 }
 
-impl Message {
-    pub(super) fn field(&self, number: u32) -> Option<&'static Field> {
+impl MessageSchema {
+    pub(super) fn field_by_number(&self, number: u32) -> Option<&'static FieldSchema> {
         self.fields.iter().find(|field| field.number == number)
     }
 
     /// Looks up a field by its JSON name. As in the protobuf JSON mapping, the original field name is also
     /// accepted, such as `resource_spans` for `resourceSpans`.
-    pub(super) fn named(&self, name: &str) -> Option<&'static Field> {
-        let found = self.fields.iter().find(|field| field.json == name);
+    pub(super) fn field_by_json_name(&self, name: &str) -> Option<&'static FieldSchema> {
+        let found = self.fields.iter().find(|field| field.json_name == name);
         found.or_else(|| match name.contains('_') {
-            true => self.fields.iter().find(|field| is_snake_of(name, field.json)),
+            true => self.fields.iter().find(|field| is_snake_case_of(name, field.json_name)),
             false => None,
         })
     }
 
-    pub(super) fn pay(&self, allowance: &mut Allowance) -> Result<(), crate::error::Error> {
-        allowance.charge(self.cost)
+    pub(super) fn charge(&self, budget: &mut DecodeBudget) -> Result<(), crate::error::Error> {
+        budget.charge(self.cost)
     }
 }
 
 /// Returns whether `snake` is the `snake_case` spelling of `camel`.
-fn is_snake_of(snake: &str, camel: &str) -> bool {
+fn is_snake_case_of(snake: &str, camel: &str) -> bool {
     let mut expected = camel.chars().flat_map(|letter| {
         let underscore = letter.is_ascii_uppercase().then_some('_');
         underscore.into_iter().chain([letter.to_ascii_lowercase()])
@@ -72,32 +72,32 @@ fn is_snake_of(snake: &str, camel: &str) -> bool {
     snake.chars().all(|letter| expected.next() == Some(letter)) && expected.next().is_none()
 }
 
-const fn one(number: u32, json: &'static str, kind: Kind) -> Field {
-    Field { number, json, kind, repeated: false }
+const fn single(number: u32, json_name: &'static str, kind: FieldKind) -> FieldSchema {
+    FieldSchema { number, json_name, kind, repeated: false }
 }
 
-const fn many(number: u32, json: &'static str, kind: Kind) -> Field {
-    Field { number, json, kind, repeated: true }
+const fn repeated(number: u32, json_name: &'static str, kind: FieldKind) -> FieldSchema {
+    FieldSchema { number, json_name, kind, repeated: true }
 }
 
 macro_rules! message {
     ($name:ident, $cost:literal, [$($field:expr),* $(,)?]) => {
-        pub(super) static $name: Message = Message { name: stringify!($name), fields: &[$($field),*], cost: $cost };
+        pub(super) static $name: MessageSchema = MessageSchema { name: stringify!($name), fields: &[$($field),*], cost: $cost };
     };
 }
 
-use Kind::{Bool, Bytes, Double, Enum, Fixed32, Fixed64, Id, Str, Varint, Zigzag};
+use FieldKind::{Bool, Bytes, Double, Enum, Fixed32, Fixed64, Id, Str, Varint, Zigzag};
 
-const fn msg(message: &'static Message) -> Kind {
-    Kind::Message(message)
+const fn msg(message: &'static MessageSchema) -> FieldKind {
+    FieldKind::Message(message)
 }
 
-const TEMPORALITY: Kind = Enum(&[
+const TEMPORALITY: FieldKind = Enum(&[
     ("AGGREGATION_TEMPORALITY_UNSPECIFIED", 0),
     ("AGGREGATION_TEMPORALITY_DELTA", 1),
     ("AGGREGATION_TEMPORALITY_CUMULATIVE", 2),
 ]);
-const SPAN_KIND: Kind = Enum(&[
+const SPAN_KIND: FieldKind = Enum(&[
     ("SPAN_KIND_UNSPECIFIED", 0),
     ("SPAN_KIND_INTERNAL", 1),
     ("SPAN_KIND_SERVER", 2),
@@ -105,7 +105,7 @@ const SPAN_KIND: Kind = Enum(&[
     ("SPAN_KIND_PRODUCER", 4),
     ("SPAN_KIND_CONSUMER", 5),
 ]);
-const SEVERITY: Kind = Enum(&[
+const SEVERITY: FieldKind = Enum(&[
     ("SEVERITY_NUMBER_UNSPECIFIED", 0),
     ("SEVERITY_NUMBER_TRACE", 1),
     ("SEVERITY_NUMBER_TRACE2", 2),
@@ -132,265 +132,283 @@ const SEVERITY: Kind = Enum(&[
     ("SEVERITY_NUMBER_FATAL3", 23),
     ("SEVERITY_NUMBER_FATAL4", 24),
 ]);
-const STATUS_CODE: Kind = Enum(&[("STATUS_CODE_UNSET", 0), ("STATUS_CODE_OK", 1), ("STATUS_CODE_ERROR", 2)]);
+const STATUS_CODE: FieldKind =
+    Enum(&[("STATUS_CODE_UNSET", 0), ("STATUS_CODE_OK", 1), ("STATUS_CODE_ERROR", 2)]);
 
 message!(
     ANY_VALUE,
     40,
     [
-        one(1, "stringValue", Str),
-        one(2, "boolValue", Bool),
-        one(3, "intValue", Varint),
-        one(4, "doubleValue", Double),
-        one(5, "arrayValue", msg(&ARRAY_VALUE)),
-        one(6, "kvlistValue", msg(&KEY_VALUE_LIST)),
-        one(7, "bytesValue", Bytes),
+        single(1, "stringValue", Str),
+        single(2, "boolValue", Bool),
+        single(3, "intValue", Varint),
+        single(4, "doubleValue", Double),
+        single(5, "arrayValue", msg(&ARRAY_VALUE)),
+        single(6, "kvlistValue", msg(&KEY_VALUE_LIST)),
+        single(7, "bytesValue", Bytes),
     ]
 );
-message!(ARRAY_VALUE, 24, [many(1, "values", msg(&ANY_VALUE))]);
-message!(KEY_VALUE_LIST, 24, [many(1, "values", msg(&KEY_VALUE))]);
+message!(ARRAY_VALUE, 24, [repeated(1, "values", msg(&ANY_VALUE))]);
+message!(KEY_VALUE_LIST, 24, [repeated(1, "values", msg(&KEY_VALUE))]);
 message!(
     KEY_VALUE,
     64,
-    [one(1, "key", Str), one(2, "value", msg(&ANY_VALUE)), one(3, "keyStrindex", Varint)]
+    [single(1, "key", Str), single(2, "value", msg(&ANY_VALUE)), single(3, "keyStrindex", Varint)]
 );
 message!(
     SCOPE,
     96,
     [
-        one(1, "name", Str),
-        one(2, "version", Str),
-        many(3, "attributes", msg(&KEY_VALUE)),
-        one(4, "droppedAttributesCount", Varint),
+        single(1, "name", Str),
+        single(2, "version", Str),
+        repeated(3, "attributes", msg(&KEY_VALUE)),
+        single(4, "droppedAttributesCount", Varint),
     ]
 );
 message!(
     ENTITY_REF,
     96,
-    [one(1, "schemaUrl", Str), one(2, "type", Str), many(3, "idKeys", Str), many(4, "descriptionKeys", Str),]
+    [
+        single(1, "schemaUrl", Str),
+        single(2, "type", Str),
+        repeated(3, "idKeys", Str),
+        repeated(4, "descriptionKeys", Str),
+    ]
 );
 message!(
     RESOURCE,
     64,
     [
-        many(1, "attributes", msg(&KEY_VALUE)),
-        one(2, "droppedAttributesCount", Varint),
-        many(3, "entityRefs", msg(&ENTITY_REF)),
+        repeated(1, "attributes", msg(&KEY_VALUE)),
+        single(2, "droppedAttributesCount", Varint),
+        repeated(3, "entityRefs", msg(&ENTITY_REF)),
     ]
 );
 
-message!(METRICS_REQUEST, 24, [many(1, "resourceMetrics", msg(&RESOURCE_METRICS))]);
+message!(METRICS_REQUEST, 24, [repeated(1, "resourceMetrics", msg(&RESOURCE_METRICS))]);
 message!(
     RESOURCE_METRICS,
     128,
     [
-        one(1, "resource", msg(&RESOURCE)),
-        many(2, "scopeMetrics", msg(&SCOPE_METRICS)),
-        one(3, "schemaUrl", Str),
+        single(1, "resource", msg(&RESOURCE)),
+        repeated(2, "scopeMetrics", msg(&SCOPE_METRICS)),
+        single(3, "schemaUrl", Str),
     ]
 );
 message!(
     SCOPE_METRICS,
     160,
-    [one(1, "scope", msg(&SCOPE)), many(2, "metrics", msg(&METRIC)), one(3, "schemaUrl", Str),]
+    [single(1, "scope", msg(&SCOPE)), repeated(2, "metrics", msg(&METRIC)), single(3, "schemaUrl", Str),]
 );
 message!(
     METRIC,
     160,
     [
-        one(1, "name", Str),
-        one(2, "description", Str),
-        one(3, "unit", Str),
-        one(5, "gauge", msg(&GAUGE)),
-        one(7, "sum", msg(&SUM)),
-        one(9, "histogram", msg(&HISTOGRAM)),
-        one(10, "exponentialHistogram", msg(&EXPONENTIAL_HISTOGRAM)),
-        one(11, "summary", msg(&SUMMARY)),
-        many(12, "metadata", msg(&KEY_VALUE)),
+        single(1, "name", Str),
+        single(2, "description", Str),
+        single(3, "unit", Str),
+        single(5, "gauge", msg(&GAUGE)),
+        single(7, "sum", msg(&SUM)),
+        single(9, "histogram", msg(&HISTOGRAM)),
+        single(10, "exponentialHistogram", msg(&EXPONENTIAL_HISTOGRAM)),
+        single(11, "summary", msg(&SUMMARY)),
+        repeated(12, "metadata", msg(&KEY_VALUE)),
     ]
 );
-message!(GAUGE, 24, [many(1, "dataPoints", msg(&NUMBER_POINT))]);
+message!(GAUGE, 24, [repeated(1, "dataPoints", msg(&NUMBER_POINT))]);
 message!(
     SUM,
     32,
     [
-        many(1, "dataPoints", msg(&NUMBER_POINT)),
-        one(2, "aggregationTemporality", TEMPORALITY),
-        one(3, "isMonotonic", Bool),
+        repeated(1, "dataPoints", msg(&NUMBER_POINT)),
+        single(2, "aggregationTemporality", TEMPORALITY),
+        single(3, "isMonotonic", Bool),
     ]
 );
 message!(
     HISTOGRAM,
     32,
-    [many(1, "dataPoints", msg(&HISTOGRAM_POINT)), one(2, "aggregationTemporality", TEMPORALITY),]
+    [repeated(1, "dataPoints", msg(&HISTOGRAM_POINT)), single(2, "aggregationTemporality", TEMPORALITY),]
 );
 message!(
     EXPONENTIAL_HISTOGRAM,
     32,
-    [many(1, "dataPoints", msg(&EXPONENTIAL_POINT)), one(2, "aggregationTemporality", TEMPORALITY),]
+    [repeated(1, "dataPoints", msg(&EXPONENTIAL_POINT)), single(2, "aggregationTemporality", TEMPORALITY),]
 );
-message!(SUMMARY, 24, [many(1, "dataPoints", msg(&SUMMARY_POINT))]);
+message!(SUMMARY, 24, [repeated(1, "dataPoints", msg(&SUMMARY_POINT))]);
 // The cost of a data point includes the series and the sample that it becomes.
 message!(
     NUMBER_POINT,
     300,
     [
-        many(7, "attributes", msg(&KEY_VALUE)),
-        one(2, "startTimeUnixNano", Fixed64),
-        one(3, "timeUnixNano", Fixed64),
-        one(4, "asDouble", Double),
-        one(6, "asInt", Fixed64),
-        many(5, "exemplars", msg(&EXEMPLAR)),
-        one(8, "flags", Varint),
+        repeated(7, "attributes", msg(&KEY_VALUE)),
+        single(2, "startTimeUnixNano", Fixed64),
+        single(3, "timeUnixNano", Fixed64),
+        single(4, "asDouble", Double),
+        single(6, "asInt", Fixed64),
+        repeated(5, "exemplars", msg(&EXEMPLAR)),
+        single(8, "flags", Varint),
     ]
 );
 message!(
     HISTOGRAM_POINT,
     600,
     [
-        many(9, "attributes", msg(&KEY_VALUE)),
-        one(2, "startTimeUnixNano", Fixed64),
-        one(3, "timeUnixNano", Fixed64),
-        one(4, "count", Fixed64),
-        one(5, "sum", Double),
-        many(6, "bucketCounts", Fixed64),
-        many(7, "explicitBounds", Double),
-        many(8, "exemplars", msg(&EXEMPLAR)),
-        one(10, "flags", Varint),
-        one(11, "min", Double),
-        one(12, "max", Double),
+        repeated(9, "attributes", msg(&KEY_VALUE)),
+        single(2, "startTimeUnixNano", Fixed64),
+        single(3, "timeUnixNano", Fixed64),
+        single(4, "count", Fixed64),
+        single(5, "sum", Double),
+        repeated(6, "bucketCounts", Fixed64),
+        repeated(7, "explicitBounds", Double),
+        repeated(8, "exemplars", msg(&EXEMPLAR)),
+        single(10, "flags", Varint),
+        single(11, "min", Double),
+        single(12, "max", Double),
     ]
 );
 message!(
     EXPONENTIAL_POINT,
     600,
     [
-        many(1, "attributes", msg(&KEY_VALUE)),
-        one(2, "startTimeUnixNano", Fixed64),
-        one(3, "timeUnixNano", Fixed64),
-        one(4, "count", Fixed64),
-        one(5, "sum", Double),
-        one(6, "scale", Zigzag),
-        one(7, "zeroCount", Fixed64),
-        one(8, "positive", msg(&BUCKETS)),
-        one(9, "negative", msg(&BUCKETS)),
-        one(10, "flags", Varint),
-        many(11, "exemplars", msg(&EXEMPLAR)),
-        one(12, "min", Double),
-        one(13, "max", Double),
-        one(14, "zeroThreshold", Double),
+        repeated(1, "attributes", msg(&KEY_VALUE)),
+        single(2, "startTimeUnixNano", Fixed64),
+        single(3, "timeUnixNano", Fixed64),
+        single(4, "count", Fixed64),
+        single(5, "sum", Double),
+        single(6, "scale", Zigzag),
+        single(7, "zeroCount", Fixed64),
+        single(8, "positive", msg(&BUCKETS)),
+        single(9, "negative", msg(&BUCKETS)),
+        single(10, "flags", Varint),
+        repeated(11, "exemplars", msg(&EXEMPLAR)),
+        single(12, "min", Double),
+        single(13, "max", Double),
+        single(14, "zeroThreshold", Double),
     ]
 );
-message!(BUCKETS, 32, [one(1, "offset", Zigzag), many(2, "bucketCounts", Varint)]);
+message!(BUCKETS, 32, [single(1, "offset", Zigzag), repeated(2, "bucketCounts", Varint)]);
 message!(
     SUMMARY_POINT,
     600,
     [
-        many(7, "attributes", msg(&KEY_VALUE)),
-        one(2, "startTimeUnixNano", Fixed64),
-        one(3, "timeUnixNano", Fixed64),
-        one(4, "count", Fixed64),
-        one(5, "sum", Double),
-        many(6, "quantileValues", msg(&QUANTILE)),
-        one(8, "flags", Varint),
+        repeated(7, "attributes", msg(&KEY_VALUE)),
+        single(2, "startTimeUnixNano", Fixed64),
+        single(3, "timeUnixNano", Fixed64),
+        single(4, "count", Fixed64),
+        single(5, "sum", Double),
+        repeated(6, "quantileValues", msg(&QUANTILE)),
+        single(8, "flags", Varint),
     ]
 );
-message!(QUANTILE, 300, [one(1, "quantile", Double), one(2, "value", Double)]);
+message!(QUANTILE, 300, [single(1, "quantile", Double), single(2, "value", Double)]);
 message!(
     EXEMPLAR,
     200,
     [
-        many(7, "filteredAttributes", msg(&KEY_VALUE)),
-        one(2, "timeUnixNano", Fixed64),
-        one(3, "asDouble", Double),
-        one(6, "asInt", Fixed64),
-        one(4, "spanId", Id),
-        one(5, "traceId", Id),
+        repeated(7, "filteredAttributes", msg(&KEY_VALUE)),
+        single(2, "timeUnixNano", Fixed64),
+        single(3, "asDouble", Double),
+        single(6, "asInt", Fixed64),
+        single(4, "spanId", Id),
+        single(5, "traceId", Id),
     ]
 );
 
-message!(TRACES_REQUEST, 24, [many(1, "resourceSpans", msg(&RESOURCE_SPANS))]);
+message!(TRACES_REQUEST, 24, [repeated(1, "resourceSpans", msg(&RESOURCE_SPANS))]);
 message!(
     RESOURCE_SPANS,
     64,
-    [one(1, "resource", msg(&RESOURCE)), many(2, "scopeSpans", msg(&SCOPE_SPANS)), one(3, "schemaUrl", Str),]
+    [
+        single(1, "resource", msg(&RESOURCE)),
+        repeated(2, "scopeSpans", msg(&SCOPE_SPANS)),
+        single(3, "schemaUrl", Str),
+    ]
 );
 message!(
     SCOPE_SPANS,
     64,
-    [one(1, "scope", msg(&SCOPE)), many(2, "spans", msg(&SPAN)), one(3, "schemaUrl", Str),]
+    [single(1, "scope", msg(&SCOPE)), repeated(2, "spans", msg(&SPAN)), single(3, "schemaUrl", Str),]
 );
 message!(
     SPAN,
     320,
     [
-        one(1, "traceId", Id),
-        one(2, "spanId", Id),
-        one(3, "traceState", Str),
-        one(4, "parentSpanId", Id),
-        one(16, "flags", Fixed32),
-        one(5, "name", Str),
-        one(6, "kind", SPAN_KIND),
-        one(7, "startTimeUnixNano", Fixed64),
-        one(8, "endTimeUnixNano", Fixed64),
-        many(9, "attributes", msg(&KEY_VALUE)),
-        one(10, "droppedAttributesCount", Varint),
-        many(11, "events", msg(&EVENT)),
-        one(12, "droppedEventsCount", Varint),
-        many(13, "links", msg(&LINK)),
-        one(14, "droppedLinksCount", Varint),
-        one(15, "status", msg(&STATUS)),
+        single(1, "traceId", Id),
+        single(2, "spanId", Id),
+        single(3, "traceState", Str),
+        single(4, "parentSpanId", Id),
+        single(16, "flags", Fixed32),
+        single(5, "name", Str),
+        single(6, "kind", SPAN_KIND),
+        single(7, "startTimeUnixNano", Fixed64),
+        single(8, "endTimeUnixNano", Fixed64),
+        repeated(9, "attributes", msg(&KEY_VALUE)),
+        single(10, "droppedAttributesCount", Varint),
+        repeated(11, "events", msg(&EVENT)),
+        single(12, "droppedEventsCount", Varint),
+        repeated(13, "links", msg(&LINK)),
+        single(14, "droppedLinksCount", Varint),
+        single(15, "status", msg(&STATUS)),
     ]
 );
 message!(
     EVENT,
     80,
     [
-        one(1, "timeUnixNano", Fixed64),
-        one(2, "name", Str),
-        many(3, "attributes", msg(&KEY_VALUE)),
-        one(4, "droppedAttributesCount", Varint),
+        single(1, "timeUnixNano", Fixed64),
+        single(2, "name", Str),
+        repeated(3, "attributes", msg(&KEY_VALUE)),
+        single(4, "droppedAttributesCount", Varint),
     ]
 );
 message!(
     LINK,
     112,
     [
-        one(1, "traceId", Id),
-        one(2, "spanId", Id),
-        one(3, "traceState", Str),
-        many(4, "attributes", msg(&KEY_VALUE)),
-        one(5, "droppedAttributesCount", Varint),
-        one(6, "flags", Fixed32),
+        single(1, "traceId", Id),
+        single(2, "spanId", Id),
+        single(3, "traceState", Str),
+        repeated(4, "attributes", msg(&KEY_VALUE)),
+        single(5, "droppedAttributesCount", Varint),
+        single(6, "flags", Fixed32),
     ]
 );
-message!(STATUS, 32, [one(2, "message", Str), one(3, "code", STATUS_CODE)]);
+message!(STATUS, 32, [single(2, "message", Str), single(3, "code", STATUS_CODE)]);
 
-message!(LOGS_REQUEST, 24, [many(1, "resourceLogs", msg(&RESOURCE_LOGS))]);
+message!(LOGS_REQUEST, 24, [repeated(1, "resourceLogs", msg(&RESOURCE_LOGS))]);
 message!(
     RESOURCE_LOGS,
     64,
-    [one(1, "resource", msg(&RESOURCE)), many(2, "scopeLogs", msg(&SCOPE_LOGS)), one(3, "schemaUrl", Str),]
+    [
+        single(1, "resource", msg(&RESOURCE)),
+        repeated(2, "scopeLogs", msg(&SCOPE_LOGS)),
+        single(3, "schemaUrl", Str),
+    ]
 );
 message!(
     SCOPE_LOGS,
     64,
-    [one(1, "scope", msg(&SCOPE)), many(2, "logRecords", msg(&LOG_RECORD)), one(3, "schemaUrl", Str),]
+    [
+        single(1, "scope", msg(&SCOPE)),
+        repeated(2, "logRecords", msg(&LOG_RECORD)),
+        single(3, "schemaUrl", Str),
+    ]
 );
 message!(
     LOG_RECORD,
     320,
     [
-        one(1, "timeUnixNano", Fixed64),
-        one(11, "observedTimeUnixNano", Fixed64),
-        one(2, "severityNumber", SEVERITY),
-        one(3, "severityText", Str),
-        one(5, "body", msg(&ANY_VALUE)),
-        many(6, "attributes", msg(&KEY_VALUE)),
-        one(7, "droppedAttributesCount", Varint),
-        one(8, "flags", Fixed32),
-        one(9, "traceId", Id),
-        one(10, "spanId", Id),
-        one(12, "eventName", Str),
+        single(1, "timeUnixNano", Fixed64),
+        single(11, "observedTimeUnixNano", Fixed64),
+        single(2, "severityNumber", SEVERITY),
+        single(3, "severityText", Str),
+        single(5, "body", msg(&ANY_VALUE)),
+        repeated(6, "attributes", msg(&KEY_VALUE)),
+        single(7, "droppedAttributesCount", Varint),
+        single(8, "flags", Fixed32),
+        single(9, "traceId", Id),
+        single(10, "spanId", Id),
+        single(12, "eventName", Str),
     ]
 );

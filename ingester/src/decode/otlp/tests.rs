@@ -10,9 +10,9 @@ use tricord_model::protobuf::put;
 
 use super::*;
 use crate::Error;
-use crate::decode::Allowance;
+use crate::decode::DecodeBudget;
 
-const TRACE: &str = r#"{"resourceSpans":[{"resource":{"attributes":[
+const TRACE_JSON: &str = r#"{"resourceSpans":[{"resource":{"attributes":[
     {"key":"service.name","value":{"stringValue":"shop"}},
     {"key":"list","value":{"arrayValue":{"values":[{"intValue":"1"},{"doubleValue":0.5},{"boolValue":true}]}}},
     {"key":"map","value":{"kvlistValue":{"values":[{"key":"b","value":{"bytesValue":"AQL/"}}]}}},
@@ -26,64 +26,69 @@ const TRACE: &str = r#"{"resourceSpans":[{"resource":{"attributes":[
      "attributes":null}]}],
   "schemaUrl":"resource-url"}],"unknown":1}"#;
 
-fn allowance() -> Allowance {
-    Allowance::new(16 << 20)
+fn budget() -> DecodeBudget {
+    DecodeBudget::new(16 << 20)
 }
 
-fn refused<T: std::fmt::Debug>(result: Result<T, Error>, reason: &str) {
+fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Error>, reason: &str) {
     assert!(result.as_ref().is_err_and(|error| error.to_string().contains(reason)), "{reason}: {result:?}");
 }
 
 #[test]
-fn json_means_what_the_protobuf_means() {
+fn json_conversion_matches_generated_types() {
     let request =
-        ExportTraceServiceRequest::decode(&*to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap()).unwrap();
+        ExportTraceServiceRequest::decode(&*to_protobuf(OtlpSignal::Traces, TRACE_JSON.as_bytes()).unwrap())
+            .unwrap();
     let resource = &request.resource_spans[0];
     assert_eq!(resource.schema_url, "resource-url");
     // Compare with the generated types, after removing the syntax that they cannot parse.
-    let plain =
-        TRACE.replace("\"attributes\":null}", "\"name\":\"GET /\"}").replacen("\"name\":\"GET /\",", "", 1);
-    let plain = plain.replace("\"STATUS_CODE_ERROR\"", "2");
-    assert_eq!(request, serde_json::from_str::<ExportTraceServiceRequest>(&plain).unwrap());
+    let simplified = TRACE_JSON.replace("\"attributes\":null}", "\"name\":\"GET /\"}").replacen(
+        "\"name\":\"GET /\",",
+        "",
+        1,
+    );
+    let simplified = simplified.replace("\"STATUS_CODE_ERROR\"", "2");
+    assert_eq!(request, serde_json::from_str::<ExportTraceServiceRequest>(&simplified).unwrap());
     let span = &resource.scope_spans[0].spans[0];
     assert_eq!((span.kind, span.flags, span.end_time_unix_nano), (2, 1, 1_544_712_661_000_000_000));
     assert_eq!(hex::encode(&span.links[0].span_id), "eee19b7ec3c1b175");
 }
 
 #[test]
-fn json_numbers_come_in_every_form() {
+fn json_accepts_all_number_formats() {
     let point = |fields: &str| {
         let json = format!(
             r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{{"name":"m","exponentialHistogram":{{"dataPoints":[{{{fields}}}]}}}}]}}]}}]}}"#
         );
-        let bytes = to_protobuf(Signal::Metrics, json.as_bytes())?;
-        let request = build::request(&bytes, &mut allowance())?;
+        let bytes = to_protobuf(OtlpSignal::Metrics, json.as_bytes())?;
+        let request = build::request(&bytes, &mut budget())?;
         let metric = request.resource_metrics[0].scope_metrics[0].metrics[0].clone();
         let Some(opentelemetry_proto::tonic::metrics::v1::metric::Data::ExponentialHistogram(histogram)) =
             metric.data
         else {
-            panic!("another kind was expected")
+            panic!("expected an exponential histogram")
         };
         Ok::<_, Error>(histogram.data_points[0].clone())
     };
-    let read = point(r#""scale":-3,"count":"18446744073709551615","sum":"NaN","min":"-Infinity","max":1e3,"zeroThreshold":0"#).unwrap();
-    assert_eq!((read.scale, read.count, read.max), (-3, u64::MAX, Some(1000.0)));
-    assert!(read.sum.is_some_and(f64::is_nan) && read.min == Some(f64::NEG_INFINITY));
-    let read = point(r#""scale":"7","positive":{"offset":-2,"bucketCounts":["1",2,3.0]},"flags":1"#).unwrap();
-    assert_eq!((read.scale, read.flags, read.positive.unwrap().bucket_counts), (7, 1, vec![1, 2, 3]));
-    refused(point(r#""count":1.5"#), "does not take a fraction");
-    refused(point(r#""count":"x""#), "not a whole number");
-    refused(point(r#""count":[1]"#), "does not take a list");
-    refused(point(r#""positive":[]"#), "does not take a list");
-    refused(point(r#""attributes":{}"#), "it is a list");
-    refused(point(r#""attributes":[null]"#), "null inside its list");
-    refused(point(r#""exemplars":[{"traceId":"xyz"}]"#), "not hex");
+    let parsed = point(r#""scale":-3,"count":"18446744073709551615","sum":"NaN","min":"-Infinity","max":1e3,"zeroThreshold":0"#).unwrap();
+    assert_eq!((parsed.scale, parsed.count, parsed.max), (-3, u64::MAX, Some(1000.0)));
+    assert!(parsed.sum.is_some_and(f64::is_nan) && parsed.min == Some(f64::NEG_INFINITY));
+    let parsed =
+        point(r#""scale":"7","positive":{"offset":-2,"bucketCounts":["1",2,3.0]},"flags":1"#).unwrap();
+    assert_eq!((parsed.scale, parsed.flags, parsed.positive.unwrap().bucket_counts), (7, 1, vec![1, 2, 3]));
+    assert_rejected(point(r#""count":1.5"#), "does not accept a fraction");
+    assert_rejected(point(r#""count":"x""#), "not an integer");
+    assert_rejected(point(r#""count":[1]"#), "does not accept an array");
+    assert_rejected(point(r#""positive":[]"#), "does not accept an array");
+    assert_rejected(point(r#""attributes":{}"#), "expected an array");
+    assert_rejected(point(r#""attributes":[null]"#), "null as an array element");
+    assert_rejected(point(r#""exemplars":[{"traceId":"xyz"}]"#), "not hex");
 }
 
 #[test]
-fn spans_are_kept_as_they_came() {
-    let body = Bytes::from(to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap());
-    let decoded = decode_traces(&body, &mut allowance()).unwrap();
+fn spans_keep_their_original_encoding() {
+    let body = Bytes::from(to_protobuf(OtlpSignal::Traces, TRACE_JSON.as_bytes()).unwrap());
+    let decoded = decode_traces(&body, &mut budget()).unwrap();
     assert!(decoded.rejected.is_empty());
     let span = &decoded.batch.spans[0];
     assert_eq!(span.trace_id.to_string(), "5b8efff798038103d269b633813fc60c");
@@ -97,34 +102,35 @@ fn spans_are_kept_as_they_came() {
 }
 
 #[test]
-fn spans_without_ids_are_counted() {
+fn rejects_spans_without_valid_ids() {
     let mut request =
-        ExportTraceServiceRequest::decode(&*to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap()).unwrap();
+        ExportTraceServiceRequest::decode(&*to_protobuf(OtlpSignal::Traces, TRACE_JSON.as_bytes()).unwrap())
+            .unwrap();
     let spans = &mut request.resource_spans[0].scope_spans[0].spans;
     let good = spans[0].clone();
     spans.push(Span { trace_id: vec![0; 16], ..good.clone() });
     spans.push(Span { trace_id: vec![1; 8], ..good.clone() });
     spans.push(Span { span_id: vec![], ..good.clone() });
     spans.push(Span { trace_id: vec![7; 16], ..good });
-    let decoded = decode_traces(&request.encode_to_vec().into(), &mut allowance()).unwrap();
+    let decoded = decode_traces(&request.encode_to_vec().into(), &mut budget()).unwrap();
     assert_eq!((decoded.batch.spans.len(), decoded.rejected.spans), (2, 3));
     assert_eq!(decoded.batch.spans[1].trace_id, TraceId([7; 16]));
     assert_eq!(decoded.rejected.reasons.len(), 2);
 }
 
 #[test]
-fn empty_requests_are_fine() {
-    for signal in [Signal::Metrics, Signal::Traces, Signal::Logs] {
+fn accepts_empty_requests() {
+    for signal in [OtlpSignal::Metrics, OtlpSignal::Traces, OtlpSignal::Logs] {
         assert_eq!(to_protobuf(signal, b"{}").unwrap(), Vec::<u8>::new());
-        assert!(check(signal, b"", &mut allowance()).is_ok());
+        assert!(validate_request(signal, b"", &mut budget()).is_ok());
     }
-    refused(to_protobuf(Signal::Traces, b""), "not valid OTLP JSON");
-    refused(to_protobuf(Signal::Traces, b"null"), "not valid OTLP JSON");
-    refused(to_protobuf(Signal::Traces, b"{} {}"), "not valid OTLP JSON");
+    assert_rejected(to_protobuf(OtlpSignal::Traces, b""), "not valid OTLP JSON");
+    assert_rejected(to_protobuf(OtlpSignal::Traces, b"null"), "not valid OTLP JSON");
+    assert_rejected(to_protobuf(OtlpSignal::Traces, b"{} {}"), "not valid OTLP JSON");
 }
 
 /// Returns a request with an attribute value nested in `levels` arrays.
-fn nested(levels: usize) -> Vec<u8> {
+fn nested_request(levels: usize) -> Vec<u8> {
     let mut value = Vec::new();
     for _ in 0..levels {
         let (mut list, mut outer) = (Vec::new(), Vec::new());
@@ -141,34 +147,37 @@ fn nested(levels: usize) -> Vec<u8> {
 }
 
 #[test]
-fn deep_nesting_is_refused() {
-    assert!(check(Signal::Traces, &nested(40), &mut allowance()).is_ok());
-    refused(check(Signal::Traces, &nested(50), &mut allowance()), "nested deeper");
-    refused(build::request(&nested(10_000), &mut allowance()), "nested deeper");
+fn rejects_deep_nesting() {
+    assert!(validate_request(OtlpSignal::Traces, &nested_request(40), &mut budget()).is_ok());
+    assert_rejected(
+        validate_request(OtlpSignal::Traces, &nested_request(50), &mut budget()),
+        "nested deeper",
+    );
+    assert_rejected(build::request(&nested_request(10_000), &mut budget()), "nested deeper");
     // The generated decoder accepts any depth that passes validation.
-    assert!(build::request(&nested(40), &mut allowance()).is_ok());
+    assert!(build::request(&nested_request(40), &mut budget()).is_ok());
     let json = format!("{}{}", r#"{"resourceSpans":[{"resource":{"x":"#, "[".repeat(1_000_000));
-    refused(to_protobuf(Signal::Traces, json.as_bytes()), "not valid OTLP JSON");
+    assert_rejected(to_protobuf(OtlpSignal::Traces, json.as_bytes()), "not valid OTLP JSON");
 }
 
 #[test]
-fn broken_fields_are_refused() {
+fn rejects_malformed_fields() {
     let request = |number: u32, span: &[u8]| {
         let (mut spans, mut scope, mut resource, mut out) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         put::bytes(number, span, &mut spans);
         put::bytes(2, &spans, &mut scope);
         put::bytes(2, &scope, &mut resource);
         put::bytes(1, &resource, &mut out);
-        check(Signal::Traces, &out, &mut allowance())
+        validate_request(OtlpSignal::Traces, &out, &mut budget())
     };
-    refused(request(5, b"\xff\xfe"), "span: field 5 is not valid UTF-8");
-    refused(request(7, b"12345678"), "span: field 7 has the wrong wire type");
-    refused(request(9, b"\x0a"), "key value: message ends inside a field");
+    assert_rejected(request(5, b"\xff\xfe"), "span: field 5 is not valid UTF-8");
+    assert_rejected(request(7, b"12345678"), "span: field 7 has the wrong wire type");
+    assert_rejected(request(9, b"\x0a"), "key value: message ends inside a field");
     assert!(request(99, b"\xff\xfe").is_ok());
 }
 
 #[test]
-fn small_messages_cannot_cost_much_memory() {
+fn many_tiny_messages_exhaust_budget() {
     // A million empty two-byte data points would decode to hundreds of MiB of structs.
     let points = [0x0a, 0x00].repeat(1 << 20);
     let (mut metric, mut scope, mut resource, mut request) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -176,16 +185,16 @@ fn small_messages_cannot_cost_much_memory() {
     put::bytes(2, &metric, &mut scope);
     put::bytes(2, &scope, &mut resource);
     put::bytes(1, &resource, &mut request);
-    let result = build::request(&request, &mut allowance());
+    let result = build::request(&request, &mut budget());
     assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
 }
 
 #[test]
-fn a_full_body_of_spans_fits() {
-    let attribute = |at: usize| opentelemetry_proto::tonic::common::v1::KeyValue {
-        key: format!("key.{at}"),
+fn large_span_request_fits_default_budget() {
+    let attribute = |index: usize| opentelemetry_proto::tonic::common::v1::KeyValue {
+        key: format!("key.{index}"),
         value: Some(opentelemetry_proto::tonic::common::v1::AnyValue {
-            value: Some(opentelemetry_proto::tonic::common::v1::any_value::Value::IntValue(at as i64)),
+            value: Some(opentelemetry_proto::tonic::common::v1::any_value::Value::IntValue(index as i64)),
         }),
         ..Default::default()
     };
@@ -196,28 +205,29 @@ fn a_full_body_of_spans_fits() {
         ..Span::default()
     };
     let mut request =
-        ExportTraceServiceRequest::decode(&*to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap()).unwrap();
+        ExportTraceServiceRequest::decode(&*to_protobuf(OtlpSignal::Traces, TRACE_JSON.as_bytes()).unwrap())
+            .unwrap();
     request.resource_spans[0].scope_spans[0].spans = vec![span; 10_000];
     let body = Bytes::from(request.encode_to_vec());
     // The default budget is four times the maximum body size.
-    let decoded = decode_traces(&body, &mut Allowance::new(4 * body.len())).unwrap();
+    let decoded = decode_traces(&body, &mut DecodeBudget::new(4 * body.len())).unwrap();
     assert_eq!(decoded.batch.spans.len(), 10_000);
 }
 
 /// Decodes the examples from opentelemetry-proto, if they are present next to the checkout.
 #[test]
 #[cfg_attr(not(otlp_examples), ignore = "needs the OTLP examples in ../shared/otlp-examples")]
-fn the_published_examples_are_read() {
-    let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/otlp-examples";
-    let trace = std::fs::read(format!("{folder}/trace.json")).unwrap();
+fn decodes_published_examples() {
+    let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/otlp-examples";
+    let trace = std::fs::read(format!("{directory}/trace.json")).unwrap();
     let decoded =
-        decode_traces(&to_protobuf(Signal::Traces, &trace).unwrap().into(), &mut allowance()).unwrap();
+        decode_traces(&to_protobuf(OtlpSignal::Traces, &trace).unwrap().into(), &mut budget()).unwrap();
     assert_eq!((decoded.batch.spans.len(), decoded.rejected.spans), (1, 0));
-    let metrics = std::fs::read(format!("{folder}/metrics.json")).unwrap();
-    let bytes = to_protobuf(Signal::Metrics, &metrics).unwrap();
-    let request = build::request(&bytes, &mut allowance()).unwrap();
+    let metrics = std::fs::read(format!("{directory}/metrics.json")).unwrap();
+    let bytes = to_protobuf(OtlpSignal::Metrics, &metrics).unwrap();
+    let request = build::request(&bytes, &mut budget()).unwrap();
     assert_eq!(request, serde_json::from_slice(&metrics).unwrap());
-    let decoded = crate::translate::tests::walked(&bytes, &mut allowance()).unwrap();
+    let decoded = crate::translate::tests::translate_default(&bytes, &mut budget()).unwrap();
     let names: Vec<&str> = decoded.batch.series.iter().map(|series| series.labels.name()).collect();
     let histogram = ["my_histogram_sum", "my_histogram_count", "my_histogram_bucket", "my_histogram_bucket"];
     assert_eq!(
@@ -225,29 +235,29 @@ fn the_published_examples_are_read() {
         [&["my_counter_total", "my_gauge_ratio"][..], &histogram, &["my_exponential_histogram"]].concat()
     );
     for name in ["logs.json", "events.json"] {
-        let logs = std::fs::read(format!("{folder}/{name}")).unwrap();
-        assert!(to_protobuf(Signal::Logs, &logs).is_ok());
+        let logs = std::fs::read(format!("{directory}/{name}")).unwrap();
+        assert!(to_protobuf(OtlpSignal::Logs, &logs).is_ok());
     }
 }
 
 #[test]
-fn json_may_have_the_names_of_the_schema() {
-    let snake = TRACE.replace("resourceSpans", "resource_spans").replace("scopeSpans", "scope_spans");
+fn json_accepts_snake_case_names() {
+    let snake = TRACE_JSON.replace("resourceSpans", "resource_spans").replace("scopeSpans", "scope_spans");
     let snake = snake.replace("startTimeUnixNano", "start_time_unix_nano").replace("traceId", "trace_id");
-    let read = |json: &str| to_protobuf(Signal::Traces, json.as_bytes()).unwrap();
-    assert_eq!(read(&snake), read(TRACE));
+    let convert = |json: &str| to_protobuf(OtlpSignal::Traces, json.as_bytes()).unwrap();
+    assert_eq!(convert(&snake), convert(TRACE_JSON));
 }
 
 #[test]
-fn json_of_which_nothing_is_known_is_no_success() {
+fn rejects_json_with_only_unknown_fields() {
     for body in [
         r#"{"spans":[{"name":"a"}]}"#,
         r#"{"resourceMetrics":[{"scopeMetrics":[]}]}"#,
         r#"{"resourceSpans":[{"instrumentationLibrarySpans":[{"spans":[{"name":"a"}]}]}]}"#,
     ] {
-        refused(to_protobuf(Signal::Traces, body.as_bytes()), "nothing to store");
+        assert_rejected(to_protobuf(OtlpSignal::Traces, body.as_bytes()), "nothing to store");
     }
     for body in ["{}", r#"{"resourceSpans":[]}"#, r#"{"resourceSpans":null}"#] {
-        to_protobuf(Signal::Traces, body.as_bytes()).unwrap();
+        to_protobuf(OtlpSignal::Traces, body.as_bytes()).unwrap();
     }
 }

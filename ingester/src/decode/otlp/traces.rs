@@ -1,11 +1,11 @@
 //! Decodes OTLP traces by slicing each encoded span out of the request.
 
 use bytes::Bytes;
-use tricord_model::protobuf::{Fields, WireError};
+use tricord_model::protobuf::{ProtoFields, WireError};
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::{Allowance, Decoded};
-use super::Signal;
+use super::super::{DecodeBudget, DecodedRequest};
+use super::OtlpSignal;
 use crate::error::Error;
 
 /// Routing copies a resource and scope into every message that holds one of their spans. The estimate assumes
@@ -19,14 +19,14 @@ const CONTEXT_COPY_INTERVAL: usize = 256;
 ///
 /// # Errors
 /// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    super::check(Signal::Traces, body, allowance)?;
-    let mut decoded = Decoded::default();
-    decoded.batch.spans.reserve(count(body, 3)?);
-    let mut message = Fields(body);
+pub fn decode(body: &Bytes, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
+    super::validate_request(OtlpSignal::Traces, body, budget)?;
+    let mut decoded = DecodedRequest::default();
+    decoded.batch.spans.reserve(count_spans(body, 3)?);
+    let mut message = ProtoFields(body);
     while let Some((number, field)) = message.try_next()? {
         if number == 1 {
-            resource_spans(body, field.try_bytes(number)?, allowance, &mut decoded)?;
+            decode_resource_spans(body, field.try_bytes(number)?, budget, &mut decoded)?;
         }
     }
     Ok(decoded)
@@ -34,12 +34,12 @@ pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error>
 
 /// Counts the spans that are nested `levels` deep in a message. In a request, that is three levels: resource,
 /// scope and span.
-fn count(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
-    let (mut message, mut spans) = (Fields(bytes), 0);
+fn count_spans(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
+    let (mut message, mut spans) = (ProtoFields(bytes), 0);
     while let Some((number, field)) = message.try_next()? {
         // `resource_spans` is field 1; `scope_spans` and `spans` are field 2.
         if number == if levels == 3 { 1 } else { 2 } {
-            spans += if levels == 1 { 1 } else { count(field.try_bytes(number)?, levels - 1)? };
+            spans += if levels == 1 { 1 } else { count_spans(field.try_bytes(number)?, levels - 1)? };
         }
     }
     Ok(spans)
@@ -47,14 +47,14 @@ fn count(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
 
 /// The resource and scope that the spans of a `ScopeSpans` share.
 #[derive(Clone, Default)]
-struct Context {
+struct ScopeContext {
     resource: Bytes,
     resource_schema_url: String,
     scope: Bytes,
     scope_schema_url: String,
 }
 
-impl Context {
+impl ScopeContext {
     /// Returns the bytes that a clone allocates.
     fn url_bytes(&self) -> usize {
         self.resource_schema_url.len() + self.scope_schema_url.len()
@@ -67,16 +67,16 @@ impl Context {
     }
 }
 
-fn resource_spans(
+fn decode_resource_spans(
     body: &Bytes,
     bytes: &[u8],
-    allowance: &mut Allowance,
-    decoded: &mut Decoded,
+    budget: &mut DecodeBudget,
+    decoded: &mut DecodedRequest,
 ) -> Result<(), Error> {
-    let mut context = Context::default();
+    let mut context = ScopeContext::default();
     // Protobuf fields may appear in any order, and the schema URL is usually last, so read it in a separate
     // pass.
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => context.resource = body.slice_ref(field.try_bytes(number)?),
@@ -84,24 +84,24 @@ fn resource_spans(
             _ => {}
         }
     }
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
-            allowance.charge(context.url_bytes())?;
-            scope_spans(body, field.try_bytes(number)?, context.clone(), allowance, decoded)?;
+            budget.charge(context.url_bytes())?;
+            decode_scope_spans(body, field.try_bytes(number)?, context.clone(), budget, decoded)?;
         }
     }
     Ok(())
 }
 
-fn scope_spans(
+fn decode_scope_spans(
     body: &Bytes,
     bytes: &[u8],
-    mut context: Context,
-    allowance: &mut Allowance,
-    decoded: &mut Decoded,
+    mut context: ScopeContext,
+    budget: &mut DecodeBudget,
+    decoded: &mut DecodedRequest,
 ) -> Result<(), Error> {
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => context.scope = body.slice_ref(field.try_bytes(number)?),
@@ -109,15 +109,15 @@ fn scope_spans(
             _ => {}
         }
     }
-    let (mut message, first) = (Fields(bytes), decoded.batch.spans.len());
+    let (mut message, first) = (ProtoFields(bytes), decoded.batch.spans.len());
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
-            allowance.charge(context.copied_bytes(decoded.batch.spans.len() - first))?;
-            match span(body, field.try_bytes(number)?, &context)? {
+            budget.charge(context.copied_bytes(decoded.batch.spans.len() - first))?;
+            match decode_span(body, field.try_bytes(number)?, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {
                     decoded.rejected.spans += 1;
-                    decoded.rejected.reason(reason);
+                    decoded.rejected.add_reason(reason);
                 }
             }
         }
@@ -126,10 +126,14 @@ fn scope_spans(
 }
 
 /// Decodes a span. The inner error is a rejection reason.
-fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanRecord, String>, WireError> {
+fn decode_span(
+    body: &Bytes,
+    bytes: &[u8],
+    context: &ScopeContext,
+) -> Result<Result<SpanRecord, String>, WireError> {
     let (mut trace_id, mut span_id, mut name): (&[u8], &[u8], &str) = (&[], &[], "");
     let (mut start_ns, mut end_ns) = (0, 0);
-    let mut message = Fields(bytes);
+    let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => trace_id = field.try_bytes(number)?,
@@ -140,14 +144,14 @@ fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanReco
             _ => {}
         }
     }
-    let name = super::super::labels::short(name);
-    let Some(trace_id) = id::<16>(trace_id) else {
-        return Ok(Err(format!("span {name:?} has no trace id of 16 bytes that are not all zero")));
+    let name = super::super::labels::truncate_for_message(name);
+    let Some(trace_id) = parse_id::<16>(trace_id) else {
+        return Ok(Err(format!("span {name:?} has an invalid trace ID; expected 16 bytes, not all zero")));
     };
-    let Some(span_id) = id::<8>(span_id) else {
-        return Ok(Err(format!("span {name:?} has no span id of 8 bytes that are not all zero")));
+    let Some(span_id) = parse_id::<8>(span_id) else {
+        return Ok(Err(format!("span {name:?} has an invalid span ID; expected 8 bytes, not all zero")));
     };
-    let Context { resource, resource_schema_url, scope, scope_schema_url } = context.clone();
+    let ScopeContext { resource, resource_schema_url, scope, scope_schema_url } = context.clone();
     Ok(Ok(SpanRecord {
         trace_id: TraceId(trace_id),
         span_id,
@@ -161,7 +165,7 @@ fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanReco
     }))
 }
 
-fn id<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
+fn parse_id<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
     <[u8; N]>::try_from(bytes).ok().filter(|id| id.iter().any(|byte| *byte != 0))
 }
 
@@ -173,7 +177,7 @@ mod tests {
 
     /// Returns a request whose resource has `bytes` in field `number`, with `scopes` scopes of `spans` spans
     /// each.
-    fn request(number: u32, bytes: &[u8], scopes: usize, spans: usize) -> Bytes {
+    fn build_request(number: u32, bytes: &[u8], scopes: usize, spans: usize) -> Bytes {
         let (mut span, mut scope, mut resource, mut request) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         put::bytes(1, &[1; 16], &mut span);
@@ -188,12 +192,12 @@ mod tests {
     #[test]
     fn repeated_resources_and_schema_urls_are_charged() {
         let is_too_large =
-            |body: Bytes| matches!(decode(&body, &mut Allowance::new(8 << 20)), Err(Error::TooLarge(_)));
+            |body: Bytes| matches!(decode(&body, &mut DecodeBudget::new(8 << 20)), Err(Error::TooLarge(_)));
         let (long, mut attribute, mut resource) = ([b'x'; 10_000], Vec::new(), Vec::new());
         put::bytes(1, &long, &mut attribute);
         put::bytes(1, &attribute, &mut resource);
-        assert!(is_too_large(request(3, &long, 1, 2000)));
-        assert!(is_too_large(request(1, &resource, 2000, 1)));
-        assert!(!is_too_large(request(1, &resource, 1, 2000)));
+        assert!(is_too_large(build_request(3, &long, 1, 2000)));
+        assert!(is_too_large(build_request(1, &resource, 2000, 1)));
+        assert!(!is_too_large(build_request(1, &resource, 1, 2000)));
     }
 }

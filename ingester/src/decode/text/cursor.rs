@@ -2,47 +2,48 @@
 
 use tricord_model::METRIC_NAME;
 
-use super::super::labels::short;
-use super::saved::is_curled;
+use super::super::labels::truncate_for_message;
+use super::saved::is_curly_quote;
 
 /// The kind of an unquoted name, which determines the characters that it may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Name {
+pub(super) enum NameKind {
     Metric,
     Label,
 }
 
-impl Name {
+impl NameKind {
     /// Rejects a name that is valid only in quotes, because a query would parse it as something else.
-    pub(super) fn check(self, name: &str) -> Result<&str, String> {
+    pub(super) fn validate(self, name: &str) -> Result<&str, String> {
         let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || c == ':' && self == Self::Metric;
         if name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit()) {
             return Ok(name);
         }
-        let given = short(name);
-        if given.contains(is_curled) {
-            return Err(format!("{given:?} has a quote that an editor has curled: write \""));
+        let truncated = truncate_for_message(name);
+        if truncated.contains(is_curly_quote) {
+            return Err(format!("{truncated:?} contains a curly quote; use a straight quote (\")"));
         }
         Err(match self {
             Self::Metric => format!(
-                "{given:?} is no metric name: one with more than letters, digits, _ and :, or with a digit first, is \
-                 written in quotes and braces, as {{{given:?}}}"
+                "invalid metric name {truncated:?}; if a name starts with a digit or has characters \
+                 other than letters, digits, _ and :, write it in quotes and braces, as \
+                 {{{truncated:?}}}"
             ),
-            Self::Label if name.is_empty() => "a label's name is missing".to_owned(),
+            Self::Label if name.is_empty() => "a label name is missing".to_owned(),
             Self::Label => format!(
-                "{given:?} is no label name: one with more than letters, digits and _, or with a digit first, is \
-                 written in quotes"
+                "invalid label name {truncated:?}; if a name starts with a digit or has characters \
+                 other than letters, digits and _, write it in quotes"
             ),
         })
     }
 }
 
 /// The unparsed remainder of a line.
-pub(super) struct Cursor<'a> {
+pub(super) struct LineCursor<'a> {
     rest: &'a str,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> LineCursor<'a> {
     pub(super) fn new(line: &'a str) -> Self {
         Self { rest: line }
     }
@@ -52,72 +53,78 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads up to the next whitespace or `{`. `description` names the token in the error message.
-    pub(super) fn word(&mut self, what: &str) -> Result<&'a str, String> {
+    pub(super) fn read_word(&mut self, description: &str) -> Result<&'a str, String> {
         let end = self.rest.find(|c: char| c.is_whitespace() || c == '{').unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
         self.rest = rest.trim_start();
-        if word.is_empty() { Err(format!("{what} is missing")) } else { Ok(word) }
+        if word.is_empty() { Err(format!("{description} is missing")) } else { Ok(word) }
     }
 
     /// Reads the quoted or unquoted metric family name in a comment.
-    pub(super) fn family(&mut self) -> Result<String, String> {
-        if self.rest.starts_with('"') { self.quoted() } else { self.word("a family").map(str::to_owned) }
+    pub(super) fn read_family_name(&mut self) -> Result<String, String> {
+        if self.rest.starts_with('"') {
+            self.read_quoted()
+        } else {
+            self.read_word("a family").map(str::to_owned)
+        }
     }
 
     /// Reads `{name="value", …}`. A quoted string without a value is the metric name.
-    pub(super) fn labels(&mut self, out: &mut Vec<(String, String)>) -> Result<(), String> {
+    pub(super) fn read_labels(&mut self, out: &mut Vec<(String, String)>) -> Result<(), String> {
         self.expect('{')?;
         loop {
             if self.accept('}') {
                 return Ok(());
             }
-            let quoted = self.rest.starts_with('"');
-            let name = if quoted {
-                self.quoted()?
+            let is_quoted = self.rest.starts_with('"');
+            let name = if is_quoted {
+                self.read_quoted()?
             } else {
                 let end = self.rest.find(|c: char| c == '=' || c == '}' || c == ',' || c.is_whitespace());
                 let (name, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
                 self.rest = rest.trim_start();
-                Name::Label.check(name)?.to_owned()
+                NameKind::Label.validate(name)?.to_owned()
             };
-            if quoted && (self.rest.starts_with(',') || self.rest.starts_with('}')) {
+            if is_quoted && (self.rest.starts_with(',') || self.rest.starts_with('}')) {
                 out.push((METRIC_NAME.to_owned(), name));
             } else {
                 self.expect('=')?;
-                out.push((name, self.quoted()?));
+                out.push((name, self.read_quoted()?));
             }
             if !self.accept(',') && !self.rest.starts_with('}') {
-                return Err("labels end without a closing brace".to_owned());
+                return Err("expected a comma or closing brace after a label".to_owned());
             }
         }
     }
 
-    fn quoted(&mut self) -> Result<String, String> {
+    fn read_quoted(&mut self) -> Result<String, String> {
         let Some(inside) = self.rest.strip_prefix('"') else {
-            return Err(match self.rest.chars().next().filter(|c| is_curled(*c)) {
-                Some(curled) => format!("{curled} is a quote that an editor has curled: write \""),
-                None => "a label's value is not in double quotes".to_owned(),
+            return Err(match self.rest.chars().next().filter(|c| is_curly_quote(*c)) {
+                Some(curly) => format!("{curly} is a curly quote; use a straight quote (\")"),
+                None => "label value must be in double quotes".to_owned(),
             });
         };
         let mut escaped = false;
-        for (at, c) in inside.char_indices() {
+        for (offset, c) in inside.char_indices() {
             match c {
                 '"' if !escaped => {
-                    self.rest = inside[at + 1..].trim_start();
-                    return Ok(unescape(&inside[..at]));
+                    self.rest = inside[offset + 1..].trim_start();
+                    return Ok(unescape(&inside[..offset]));
                 }
                 '\\' => escaped = !escaped,
                 _ => escaped = false,
             }
         }
-        Err(match inside.chars().find(|c| is_curled(*c)) {
-            Some(curled) => format!("a quote is not closed: has an editor curled it into {curled}?"),
-            None => "a quote is not closed".to_owned(),
+        Err(match inside.chars().find(|c| is_curly_quote(*c)) {
+            Some(curly) => {
+                format!("unterminated string; replace the curly quote {curly} with a straight quote (\")")
+            }
+            None => "unterminated string".to_owned(),
         })
     }
 
-    fn accept(&mut self, wanted: char) -> bool {
-        match self.rest.strip_prefix(wanted) {
+    fn accept(&mut self, expected: char) -> bool {
+        match self.rest.strip_prefix(expected) {
             Some(rest) => {
                 self.rest = rest.trim_start();
                 true
@@ -126,11 +133,11 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn expect(&mut self, wanted: char) -> Result<(), String> {
-        if self.accept(wanted) {
+    fn expect(&mut self, expected: char) -> Result<(), String> {
+        if self.accept(expected) {
             Ok(())
         } else {
-            Err(format!("expected {wanted:?} before {:?}", short(self.rest)))
+            Err(format!("expected {expected:?} before {:?}", truncate_for_message(self.rest)))
         }
     }
 }
@@ -156,16 +163,21 @@ pub(super) fn unescape(text: &str) -> String {
     out
 }
 
-pub(super) fn number(text: &str) -> Result<f64, String> {
+pub(super) fn parse_value(text: &str) -> Result<f64, String> {
     // A number that overflows parses as infinity. Accept infinity only if it is spelled out.
-    let is_meant = |value: &f64| value.is_finite() || !text.contains(|c: char| c.is_ascii_digit());
-    let value = text.parse().ok().filter(is_meant);
-    value.ok_or_else(|| format!("value {:?} is not a number that can be stored", short(text)))
+    let is_in_range = |value: &f64| value.is_finite() || !text.contains(|c: char| c.is_ascii_digit());
+    let value = text.parse().ok().filter(is_in_range);
+    value.ok_or_else(|| format!("value {:?} is not a valid 64-bit float", truncate_for_message(text)))
 }
 
-pub(super) fn seconds(text: &str) -> Result<i64, String> {
-    let seconds: f64 =
-        text.parse().map_err(|_| format!("time {:?} is not a number of seconds", short(text)))?;
+pub(super) fn parse_seconds_as_ms(text: &str) -> Result<i64, String> {
+    let seconds: f64 = text
+        .parse()
+        .map_err(|_| format!("timestamp {:?} is not a number of seconds", truncate_for_message(text)))?;
     let ms = (seconds * 1000.0).round();
-    if ms.abs() < 9e15 { Ok(ms as i64) } else { Err(format!("time {:?} is out of range", short(text))) }
+    if ms.abs() < 9e15 {
+        Ok(ms as i64)
+    } else {
+        Err(format!("timestamp {:?} is out of range", truncate_for_message(text)))
+    }
 }

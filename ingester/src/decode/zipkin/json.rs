@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use super::super::json::{Json as Reader, Value, replace_lone_surrogates};
-use super::super::labels::short;
-use super::super::{Allowance, Decoded};
-use super::{Endpoint, Sent, Spans};
+use super::super::json::{JsonReader as Reader, JsonToken, replace_lone_surrogates};
+use super::super::labels::truncate_for_message;
+use super::super::{DecodeBudget, DecodedRequest};
+use super::{SpanCollector, ZipkinEndpoint, ZipkinSpan};
 use crate::error::Error;
 
 /// Decodes an array of spans. Invalid spans are counted in `rejected`; the others are kept. `arrival_ns` is
@@ -20,25 +20,27 @@ use crate::error::Error;
 ///
 /// # Errors
 /// [`Error::Invalid`] if the body is not a JSON array, [`Error::TooLarge`] if the budget is exhausted.
-pub fn decode(text: &str, arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    let (mut spans, mut list, mut is_first) = (Spans::new(allowance), Reader::new(text), true);
-    if list.value()? != Value::List {
-        return Err(Error::Invalid("body is no list of Zipkin's spans".to_owned()));
+pub fn decode(text: &str, arrival_ns: u64, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
+    let (mut spans, mut list, mut is_first) = (SpanCollector::new(budget), Reader::new(text), true);
+    if list.next_token()? != JsonToken::Array {
+        return Err(Error::Invalid("body is not a JSON array of Zipkin spans".to_owned()));
     }
-    while list.element(&mut is_first)? {
-        let json = list.skip()?;
-        spans.allowance.charge_items(json.len(), || json.matches([',', '{', '[']).count())?;
-        let span = serde_json::from_str::<Span>(json)
-            .or_else(|_| serde_json::from_str::<Span>(&replace_lone_surrogates(json.into())));
-        spans.take(span.map_err(|error| format!("a span is malformed: {error}")).and_then(Span::read))?;
+    while list.next_element(&mut is_first)? {
+        let json = list.skip_value()?;
+        spans.budget.charge_items(json.len(), || json.matches([',', '{', '[']).count())?;
+        let span = serde_json::from_str::<JsonSpan>(json)
+            .or_else(|_| serde_json::from_str::<JsonSpan>(&replace_lone_surrogates(json.into())));
+        spans.push(
+            span.map_err(|error| format!("malformed span: {error}")).and_then(JsonSpan::into_zipkin_span),
+        )?;
     }
-    list.end()?;
+    list.expect_end()?;
     spans.finish(arrival_ns)
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Span {
+struct JsonSpan {
     trace_id: Option<String>,
     id: Option<String>,
     parent_id: Option<String>,
@@ -46,9 +48,9 @@ struct Span {
     name: Option<String>,
     timestamp: Json,
     duration: Json,
-    local_endpoint: Option<Address>,
-    remote_endpoint: Option<Address>,
-    annotations: Option<Vec<Annotation>>,
+    local_endpoint: Option<JsonEndpoint>,
+    remote_endpoint: Option<JsonEndpoint>,
+    annotations: Option<Vec<JsonAnnotation>>,
     tags: Option<BTreeMap<String, Json>>,
     /// The tags of a v1 span.
     binary_annotations: Option<Vec<IgnoredAny>>,
@@ -56,7 +58,7 @@ struct Span {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Address {
+struct JsonEndpoint {
     service_name: Option<String>,
     ipv4: Option<String>,
     ipv6: Option<String>,
@@ -65,36 +67,41 @@ struct Address {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Annotation {
+struct JsonAnnotation {
     timestamp: Json,
     value: Option<String>,
     /// The service of a v1 span.
     endpoint: Option<IgnoredAny>,
 }
 
-impl Address {
-    fn read(self) -> Endpoint {
+impl JsonEndpoint {
+    fn into_endpoint(self) -> ZipkinEndpoint {
         let address = [self.ipv4, self.ipv6].into_iter().flatten().find_map(|address| address.parse().ok());
         let (service, port) = (self.service_name.unwrap_or_default(), self.port.unwrap_or_default());
-        Endpoint { service, address, port }
+        ZipkinEndpoint { service, address, port }
     }
 }
 
 /// Parses a hex ID of up to `N` bytes. Some clients omit leading zeros.
-fn id<const N: usize>(what: &str, text: Option<String>) -> Result<[u8; N], String> {
+fn parse_id<const N: usize>(field_name: &str, text: Option<String>) -> Result<[u8; N], String> {
     let text = text.unwrap_or_default();
     let mut id = [0; N];
-    let fits = text.len() <= 2 * N && hex::decode_to_slice(format!("{text:0>0$}", 2 * N), &mut id).is_ok();
-    if fits {
+    let is_valid =
+        text.len() <= 2 * N && hex::decode_to_slice(format!("{text:0>0$}", 2 * N), &mut id).is_ok();
+    if is_valid {
         Ok(id)
     } else {
-        Err(format!("{what} {:?} is not made of up to {} hex digits", short(&text), 2 * N))
+        Err(format!(
+            "invalid {field_name} {:?}; expected up to {} hex digits",
+            truncate_for_message(&text),
+            2 * N
+        ))
     }
 }
 
 /// Parses a number of microseconds, which some clients send as a string or with a fraction. Returns 0 if the
 /// value is absent.
-fn micros(what: &str, value: &Json) -> Result<u64, String> {
+fn parse_micros(field_name: &str, value: &Json) -> Result<u64, String> {
     let number = match value {
         Json::Null => Some(0),
         Json::Number(number) => number.as_u64().or_else(|| {
@@ -103,13 +110,13 @@ fn micros(what: &str, value: &Json) -> Result<u64, String> {
         Json::String(text) => text.parse().ok(),
         _ => None,
     };
-    number.ok_or_else(|| format!("{what} {value} is no number of microseconds"))
+    number.ok_or_else(|| format!("invalid {field_name} {value}; expected a number of microseconds"))
 }
 
-fn tag(value: Json) -> Any {
+fn convert_tag(value: Json) -> Any {
     match value {
         Json::String(text) => Any::StringValue(text),
-        Json::Bool(truth) => Any::BoolValue(truth),
+        Json::Bool(flag) => Any::BoolValue(flag),
         Json::Number(number) => match number.as_i64() {
             Some(number) => Any::IntValue(number),
             None => Any::DoubleValue(number.as_f64().unwrap_or(f64::NAN)),
@@ -118,7 +125,7 @@ fn tag(value: Json) -> Any {
     }
 }
 
-impl Span {
+impl JsonSpan {
     /// Returns whether the span has its tags or its service in v1 fields, which would be lost.
     fn is_v1(&self) -> bool {
         let has_v1_service =
@@ -127,7 +134,7 @@ impl Span {
         has_v1_tags || (has_v1_service && self.local_endpoint.is_none())
     }
 
-    fn read(self) -> Result<Sent, String> {
+    fn into_zipkin_span(self) -> Result<ZipkinSpan, String> {
         if self.is_v1() {
             return Err(
                 "Zipkin v1 spans are not supported; configure the tracer to send v2 JSON or protobuf"
@@ -135,7 +142,7 @@ impl Span {
             );
         }
         let name = self.name.unwrap_or_default();
-        let of_span = |why: String| format!("span {:?}: {why}", short(&name));
+        let with_span_name = |reason: String| format!("span {:?}: {reason}", truncate_for_message(&name));
         let kind = match self.kind.as_deref() {
             // A span without a kind is local to one process.
             None | Some("") => SpanKind::Internal,
@@ -143,23 +150,25 @@ impl Span {
             Some("SERVER") => SpanKind::Server,
             Some("PRODUCER") => SpanKind::Producer,
             Some("CONSUMER") => SpanKind::Consumer,
-            Some(other) => return Err(of_span(format!("there is no kind {:?}", short(other)))),
+            Some(unknown) => {
+                return Err(with_span_name(format!("unknown kind {:?}", truncate_for_message(unknown))));
+            }
         };
-        let annotation = |annotation: Annotation| {
-            Ok((micros("timestamp", &annotation.timestamp)?, annotation.value.unwrap_or_default()))
+        let annotation = |annotation: JsonAnnotation| {
+            Ok((parse_micros("timestamp", &annotation.timestamp)?, annotation.value.unwrap_or_default()))
         };
         let annotations = self.annotations.into_iter().flatten().map(annotation);
-        Ok(Sent {
-            trace_id: id("trace id", self.trace_id).map_err(of_span)?,
-            id: id("id", self.id).map_err(of_span)?,
-            parent: id("parent id", self.parent_id).map_err(of_span)?,
+        Ok(ZipkinSpan {
+            trace_id: parse_id("trace ID", self.trace_id).map_err(with_span_name)?,
+            id: parse_id("span ID", self.id).map_err(with_span_name)?,
+            parent: parse_id("parent ID", self.parent_id).map_err(with_span_name)?,
             kind,
-            start_us: micros("timestamp", &self.timestamp).map_err(of_span)?,
-            duration_us: micros("duration", &self.duration).map_err(of_span)?,
-            local: self.local_endpoint.unwrap_or_default().read(),
-            remote: self.remote_endpoint.unwrap_or_default().read(),
-            annotations: annotations.collect::<Result<_, String>>().map_err(of_span)?,
-            tags: self.tags.into_iter().flatten().map(|(key, value)| (key, tag(value))).collect(),
+            start_us: parse_micros("timestamp", &self.timestamp).map_err(with_span_name)?,
+            duration_us: parse_micros("duration", &self.duration).map_err(with_span_name)?,
+            local: self.local_endpoint.unwrap_or_default().into_endpoint(),
+            remote: self.remote_endpoint.unwrap_or_default().into_endpoint(),
+            annotations: annotations.collect::<Result<_, String>>().map_err(with_span_name)?,
+            tags: self.tags.into_iter().flatten().map(|(key, value)| (key, convert_tag(value))).collect(),
             name,
         })
     }

@@ -6,14 +6,14 @@ use tricord_model::protobuf::put;
 
 use super::*;
 
-const ALLOWED: usize = 1 << 20;
+const BUDGET_BYTES: usize = 1 << 20;
 const ARRIVAL_NS: u64 = 1_000_000;
 
-fn from_json(body: &Value) -> Decoded {
-    decode_json(&body.to_string(), ARRIVAL_NS, &mut Allowance::new(ALLOWED)).unwrap()
+fn from_json(body: &Value) -> DecodedRequest {
+    decode_json(&body.to_string(), ARRIVAL_NS, &mut DecodeBudget::new(BUDGET_BYTES)).unwrap()
 }
 
-fn read(record: &SpanRecord) -> (Value, Value, Span) {
+fn decode_record(record: &SpanRecord) -> (Value, Value, Span) {
     let resource = Resource::decode(record.resource.clone()).unwrap();
     let scope = InstrumentationScope::decode(record.scope.clone()).unwrap();
     let attributes = |list: &[KeyValue]| -> Value { list.iter().map(|pair| json!(pair)).collect() };
@@ -26,12 +26,12 @@ fn read(record: &SpanRecord) -> (Value, Value, Span) {
     (attributes(&resource.attributes), json!([scope.name, scope.version]), span)
 }
 
-fn pair(key: &str, value: Value) -> Value {
+fn attribute_json(key: &str, value: Value) -> Value {
     json!({ "key": key, "value": value })
 }
 
 #[test]
-fn a_span_becomes_that_of_otlp() {
+fn converts_span_to_otlp() {
     let decoded = from_json(&json!([{
         "traceId": "5af7183fb1d4cf5f", "parentId": "6b221d5bc9e6496c", "id": "352bff9a74ca9ad2",
         "kind": "CLIENT", "name": "get /api", "timestamp": 1_556_604_172_355_737u64, "duration": 1431,
@@ -42,8 +42,8 @@ fn a_span_becomes_that_of_otlp() {
         "shared": false, "debug": true,
     }]));
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
-    let (resource, scope, span) = read(&decoded.batch.spans[0]);
-    assert_eq!(resource, json!([pair("service.name", json!({ "stringValue": "backend" }))]));
+    let (resource, scope, span) = decode_record(&decoded.batch.spans[0]);
+    assert_eq!(resource, json!([attribute_json("service.name", json!({ "stringValue": "backend" }))]));
     assert_eq!(scope, json!(["lib", "1"]));
     assert_eq!(hex::encode(&span.trace_id), "00000000000000005af7183fb1d4cf5f");
     assert_eq!(hex::encode(&span.parent_span_id), "6b221d5bc9e6496c");
@@ -52,13 +52,13 @@ fn a_span_becomes_that_of_otlp() {
     assert_eq!(span.end_time_unix_nano - span.start_time_unix_nano, 1_431_000);
     let text = |text: &str| json!({ "stringValue": text });
     let expected = [
-        pair("http.method", text("GET")),
-        pair("retries", json!({ "intValue": "2" })),
-        pair("network.local.address", text("192.168.99.1")),
-        pair("network.local.port", json!({ "intValue": "3306" })),
-        pair("peer.service", text("mysql")),
-        pair("network.peer.address", text("2001:db8::c001")),
-        pair("network.peer.port", json!({ "intValue": "58648" })),
+        attribute_json("http.method", text("GET")),
+        attribute_json("retries", json!({ "intValue": "2" })),
+        attribute_json("network.local.address", text("192.168.99.1")),
+        attribute_json("network.local.port", json!({ "intValue": "3306" })),
+        attribute_json("peer.service", text("mysql")),
+        attribute_json("network.peer.address", text("2001:db8::c001")),
+        attribute_json("network.peer.port", json!({ "intValue": "58648" })),
     ];
     assert_eq!(span.attributes.iter().map(|pair| json!(pair)).collect::<Vec<_>>(), expected);
     assert_eq!(
@@ -71,7 +71,7 @@ fn a_span_becomes_that_of_otlp() {
 }
 
 #[test]
-fn protobuf_and_json_are_the_same_spans() {
+fn protobuf_and_json_decode_equally() {
     let message = |fields: &[(u32, &[u8])]| {
         let mut out = Vec::new();
         fields.iter().for_each(|(number, bytes)| put::bytes(*number, bytes, &mut out));
@@ -98,23 +98,23 @@ fn protobuf_and_json_are_the_same_spans() {
     put::varint(13, 1, &mut span);
     // The second span has no IDs, and the third is truncated.
     let body = message(&[(1, &span), (1, b""), (1, &[0x0a, 5])]);
-    let decoded = decode_protobuf(&body, ARRIVAL_NS, &mut Allowance::new(ALLOWED)).unwrap();
+    let decoded = decode_protobuf(&body, ARRIVAL_NS, &mut DecodeBudget::new(BUDGET_BYTES)).unwrap();
     assert_eq!((decoded.rejected.spans, decoded.rejected.reasons.len()), (2, 2));
-    let same = from_json(&json!([{
+    let from_equivalent_json = from_json(&json!([{
         "traceId": "01".repeat(16), "parentId": "02".repeat(8), "id": "03".repeat(8), "kind": "SERVER", "name": "a",
         "timestamp": 7, "duration": 3, "shared": true,
         "localEndpoint": { "serviceName": "shop", "ipv4": "10.0.0.1", "ipv6": "101::1", "port": 80 },
         "remoteEndpoint": { "serviceName": "db" }, "annotations": [{ "timestamp": 8, "value": "ws" }],
         "tags": { "error": "true", "x": "y" },
     }]));
-    assert_eq!(decoded.batch.spans, same.batch.spans);
-    let (_, _, span) = read(&same.batch.spans[0]);
+    assert_eq!(decoded.batch.spans, from_equivalent_json.batch.spans);
+    let (_, _, span) = decode_record(&from_equivalent_json.batch.spans[0]);
     assert_eq!((span.kind(), span.status.unwrap().message), (SpanKind::Server, String::new()));
-    assert!(decode_protobuf(b"\x0a\x05", ARRIVAL_NS, &mut Allowance::new(ALLOWED)).is_err());
+    assert!(decode_protobuf(b"\x0a\x05", ARRIVAL_NS, &mut DecodeBudget::new(BUDGET_BYTES)).is_err());
 }
 
 #[test]
-fn bad_spans_leave_the_others_alone() {
+fn invalid_spans_do_not_affect_valid_ones() {
     let good = json!({ "traceId": "1", "id": "2", "timestamp": "5", "duration": null, "parentId": null, "name": null });
     let with = |key: &str, value: Value| {
         let mut span = good.clone();
@@ -123,12 +123,12 @@ fn bad_spans_leave_the_others_alone() {
         span
     };
     let bad = [
-        (with("traceId", json!("0")), "trace id"),
+        (with("traceId", json!("0")), "trace ID"),
         (with("traceId", json!("xyz")), "hex digits"),
         (with("traceId", json!("1".repeat(33))), "hex digits"),
-        (with("id", json!(null)), "no id"),
+        (with("id", json!(null)), "invalid span ID"),
         (with("id", json!(5)), "malformed"),
-        (with("kind", json!("LOCAL")), "no kind \"LOCAL\""),
+        (with("kind", json!("LOCAL")), "unknown kind \"LOCAL\""),
         (with("binaryAnnotations", json!([{ "key": "a", "value": "b" }])), "Zipkin v1"),
         (with("annotations", json!([{ "value": "sr", "endpoint": { "serviceName": "a" } }])), "Zipkin v1"),
         (with("timestamp", json!(-1)), "microseconds"),
@@ -141,9 +141,9 @@ fn bad_spans_leave_the_others_alone() {
     let decoded = from_json(&list.into());
     assert_eq!((decoded.batch.spans.len(), decoded.rejected.spans), (2, bad.len() as u64));
     assert_eq!(decoded.batch.spans[1].start_ns, 1_500_000_000_000_000_000);
-    for (span, says) in bad {
+    for (span, reason) in bad {
         let decoded = from_json(&json!([span]));
-        assert!(decoded.rejected.reasons[0].contains(says), "{:?}", decoded.rejected);
+        assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected);
     }
     // A span without a timestamp starts at its earliest annotation. A span that is its own parent is a root
     // span.
@@ -151,13 +151,13 @@ fn bad_spans_leave_the_others_alone() {
         "traceId": "1", "id": "2", "parentId": "2",
         "annotations": [{ "timestamp": 9, "value": "b" }, { "timestamp": 7, "value": "a" }], "tags": { "error": "false" },
     }]);
-    let (_, _, span) = read(&from_json(&late).batch.spans[0]);
+    let (_, _, span) = decode_record(&from_json(&late).batch.spans[0]);
     assert_eq!((span.start_time_unix_nano, span.parent_span_id.len(), span.status), (7000, 0, None));
     assert_eq!(span.attributes.len(), 1);
 }
 
 #[test]
-fn a_fragment_is_merged_into_the_span_of_its_service() {
+fn merges_fragment_into_span_of_same_service() {
     let (web, db) = (json!({ "serviceName": "web" }), json!({ "serviceName": "db" }));
     let client = json!({ "traceId": "1", "id": "2", "kind": "CLIENT", "timestamp": 5, "localEndpoint": web });
     let annotations = json!([{ "timestamp": 8, "value": "retry" }]);
@@ -170,23 +170,23 @@ fn a_fragment_is_merged_into_the_span_of_its_service() {
         },
         { "traceId": "1", "id": "2", "name": "query", "duration": 3, "localEndpoint": db, "annotations": annotations },
     ]));
-    let whole = from_json(&json!([client, {
+    let complete = from_json(&json!([client, {
         "traceId": "1", "id": "2", "kind": "SERVER", "name": "query", "timestamp": 6, "duration": 3,
         "localEndpoint": db, "annotations": annotations, "tags": { "db": "shop", "error": "deadlock", "rows": "2" },
     }]));
     assert!(in_parts.rejected.is_empty(), "{:?}", in_parts.rejected);
-    assert_eq!(in_parts.batch.spans, whole.batch.spans);
+    assert_eq!(in_parts.batch.spans, complete.batch.spans);
 }
 
 #[test]
-fn a_fragment_without_its_span_is_stored_separately() {
+fn stores_unmatched_fragment_separately() {
     let decoded = from_json(&json!([
         { "traceId": "1", "id": "2", "kind": "CLIENT", "timestamp": 5, "duration": 2 },
         { "traceId": "9", "id": "2", "tags": { "cache": "miss" } },
         { "traceId": "1", "id": "3", "tags": { "cache": "miss" } },
         { "traceId": "1", "id": "2", "kind": "SERVER", "duration": 1 },
     ]));
-    let spans = decoded.batch.spans.iter().map(|record| read(record).2);
+    let spans = decoded.batch.spans.iter().map(|record| decode_record(record).2);
     let found: Vec<_> = spans
         .map(|span| (span.start_time_unix_nano, span.end_time_unix_nano, span.attributes.len()))
         .collect();
@@ -194,15 +194,17 @@ fn a_fragment_without_its_span_is_stored_separately() {
 }
 
 #[test]
-fn what_is_no_list_is_refused_whole() {
-    let refused = |text: &str| match decode_json(text, ARRIVAL_NS, &mut Allowance::new(100)) {
+fn rejects_malformed_or_oversized_body() {
+    let rejection_reason = |text: &str| match decode_json(text, ARRIVAL_NS, &mut DecodeBudget::new(100)) {
         Err(Error::Invalid(reason)) => reason,
         other => panic!("{text}: {other:?}"),
     };
-    assert!(refused("{}").contains("no list"));
+    assert!(rejection_reason("{}").contains("not a JSON array"));
     assert!(
-        refused("[{}").contains("JSON") && refused("[] []").contains("JSON") && refused("").contains("JSON")
+        rejection_reason("[{}").contains("JSON")
+            && rejection_reason("[] []").contains("JSON")
+            && rejection_reason("").contains("JSON")
     );
     let many = json!(vec![json!({ "traceId": "1", "id": "2", "timestamp": 5 }); 100]).to_string();
-    assert!(matches!(decode_json(&many, ARRIVAL_NS, &mut Allowance::new(1000)), Err(Error::TooLarge(_))));
+    assert!(matches!(decode_json(&many, ARRIVAL_NS, &mut DecodeBudget::new(1000)), Err(Error::TooLarge(_))));
 }

@@ -3,11 +3,11 @@
 /// Longer messages are truncated.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
 /// Maximum number of digits in a length prefix.
-const MAX_DIGITS: usize = 8;
+const MAX_LENGTH_DIGITS: usize = 8;
 
 /// The bytes of one message, without framing.
 #[derive(Debug)]
-pub(super) struct Frame {
+pub(super) struct SyslogFrame {
     pub(super) bytes: Vec<u8>,
     /// Whether the message exceeded [`MAX_MESSAGE_BYTES`] or the connection closed before its announced
     /// length.
@@ -16,49 +16,49 @@ pub(super) struct Frame {
 
 /// Splits a TCP byte stream into syslog messages.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
+pub(super) struct FrameDecoder {
     bytes: Vec<u8>,
     /// Offset in `bytes` of the next message.
-    at: usize,
+    offset: usize,
     /// Remaining bytes of a truncated length-prefixed message, which must be discarded.
-    skipped: usize,
+    bytes_to_skip: usize,
     /// Whether the bytes up to the next trailer belong to a truncated message and must be discarded.
-    skips_line: bool,
+    is_skipping_line: bool,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Appends the next bytes of the stream.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
-        self.bytes.drain(..self.at);
-        self.at = 0;
+        self.bytes.drain(..self.offset);
+        self.offset = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Returns the next complete message, if any.
-    pub(super) fn next(&mut self) -> Option<Frame> {
+    pub(super) fn next(&mut self) -> Option<SyslogFrame> {
         loop {
-            self.skip();
-            let rest = self.bytes.get(self.at..).filter(|rest| !rest.is_empty())?;
-            match counted(rest) {
-                Counted::Unknown => return None,
-                Counted::Behind(digits, length) => {
-                    let kept = length.min(MAX_MESSAGE_BYTES);
-                    let message = rest.get(digits..digits + kept)?.to_vec();
-                    self.at += digits + kept;
-                    self.skipped = length - kept;
-                    return Some(Frame { bytes: message, is_truncated: kept < length });
+            self.skip_truncated();
+            let rest = self.bytes.get(self.offset..).filter(|rest| !rest.is_empty())?;
+            match parse_octet_count(rest) {
+                OctetCount::Incomplete => return None,
+                OctetCount::Present(prefix_len, length) => {
+                    let frame_len = length.min(MAX_MESSAGE_BYTES);
+                    let message = rest.get(prefix_len..prefix_len + frame_len)?.to_vec();
+                    self.offset += prefix_len + frame_len;
+                    self.bytes_to_skip = length - frame_len;
+                    return Some(SyslogFrame { bytes: message, is_truncated: frame_len < length });
                 }
-                Counted::No => {
+                OctetCount::Absent => {
                     let end = find_trailer(rest);
                     if end.is_none() && rest.len() <= MAX_MESSAGE_BYTES {
                         return None;
                     }
-                    let kept = end.unwrap_or(rest.len()).min(MAX_MESSAGE_BYTES);
-                    let message = rest[..kept].to_vec();
-                    self.skips_line = end != Some(kept);
-                    self.at += kept + usize::from(!self.skips_line);
+                    let frame_len = end.unwrap_or(rest.len()).min(MAX_MESSAGE_BYTES);
+                    let message = rest[..frame_len].to_vec();
+                    self.is_skipping_line = end != Some(frame_len);
+                    self.offset += frame_len + usize::from(!self.is_skipping_line);
                     if message.iter().any(|byte| !byte.is_ascii_whitespace()) {
-                        return Some(Frame { bytes: message, is_truncated: self.skips_line });
+                        return Some(SyslogFrame { bytes: message, is_truncated: self.is_skipping_line });
                     }
                 }
             }
@@ -66,25 +66,27 @@ impl Frames {
     }
 
     /// Discards the buffered remainder of a truncated message.
-    fn skip(&mut self) {
-        let here = self.skipped.min(self.bytes.len() - self.at);
-        self.skipped -= here;
-        self.at += here;
-        if self.skips_line {
-            let end = find_trailer(&self.bytes[self.at..]);
-            self.skips_line = end.is_none();
-            self.at = end.map_or(self.bytes.len(), |end| self.at + end + 1);
+    fn skip_truncated(&mut self) {
+        let count = self.bytes_to_skip.min(self.bytes.len() - self.offset);
+        self.bytes_to_skip -= count;
+        self.offset += count;
+        if self.is_skipping_line {
+            let end = find_trailer(&self.bytes[self.offset..]);
+            self.is_skipping_line = end.is_none();
+            self.offset = end.map_or(self.bytes.len(), |end| self.offset + end + 1);
         }
     }
 
     /// Returns the incomplete message at the end of the stream: a line without a trailer, or the start of a
     /// length-prefixed message.
-    pub(super) fn rest(&mut self) -> Option<Frame> {
-        self.skip();
-        let rest = self.bytes.split_off(self.at);
-        let frame = match counted(&rest) {
-            Counted::Behind(digits, _) => Frame { bytes: rest[digits..].to_vec(), is_truncated: true },
-            Counted::No | Counted::Unknown => Frame { bytes: rest, is_truncated: false },
+    pub(super) fn finish(&mut self) -> Option<SyslogFrame> {
+        self.skip_truncated();
+        let rest = self.bytes.split_off(self.offset);
+        let frame = match parse_octet_count(&rest) {
+            OctetCount::Present(prefix_len, _) => {
+                SyslogFrame { bytes: rest[prefix_len..].to_vec(), is_truncated: true }
+            }
+            OctetCount::Absent | OctetCount::Incomplete => SyslogFrame { bytes: rest, is_truncated: false },
         };
         frame.bytes.iter().any(|byte| !byte.is_ascii_whitespace()).then_some(frame)
     }
@@ -96,31 +98,31 @@ fn find_trailer(bytes: &[u8]) -> Option<usize> {
 }
 
 /// The result of parsing a message's length prefix ("octet counting" in RFC 6587).
-enum Counted {
+enum OctetCount {
     /// The length of the prefix including its space, and the length of the message.
-    Behind(usize, usize),
-    No,
+    Present(usize, usize),
+    Absent,
     /// More input is needed to decide.
-    Unknown,
+    Incomplete,
 }
 
-fn counted(bytes: &[u8]) -> Counted {
-    let digits = bytes.iter().take(MAX_DIGITS + 1).take_while(|byte| byte.is_ascii_digit()).count();
+fn parse_octet_count(bytes: &[u8]) -> OctetCount {
+    let digits = bytes.iter().take(MAX_LENGTH_DIGITS + 1).take_while(|byte| byte.is_ascii_digit()).count();
     match bytes.get(digits) {
-        _ if digits == 0 || digits > MAX_DIGITS || bytes[0] == b'0' => Counted::No,
-        None => Counted::Unknown,
+        _ if digits == 0 || digits > MAX_LENGTH_DIGITS || bytes[0] == b'0' => OctetCount::Absent,
+        None => OctetCount::Incomplete,
         // A message without a prefix can also start with a number. A real prefix is followed by the priority,
         // which starts with `<`.
         Some(b' ') => match bytes.get(digits + 1) {
-            None => Counted::Unknown,
+            None => OctetCount::Incomplete,
             Some(b'<') => {
                 let length =
                     bytes[..digits].iter().fold(0, |length, byte| length * 10 + usize::from(byte - b'0'));
-                Counted::Behind(digits + 1, length)
+                OctetCount::Present(digits + 1, length)
             }
-            Some(_) => Counted::No,
+            Some(_) => OctetCount::Absent,
         },
-        Some(_) => Counted::No,
+        Some(_) => OctetCount::Absent,
     }
 }
 
@@ -130,25 +132,32 @@ mod tests {
 
     use super::*;
 
-    fn read_frames(stream: &[u8], step: usize) -> Vec<Frame> {
-        let (mut frames, mut all) = (Frames::default(), Vec::new());
-        for part in stream.chunks(step) {
-            frames.feed(part);
-            all.extend(std::iter::from_fn(|| frames.next()));
+    fn read_frames(stream: &[u8], chunk_len: usize) -> Vec<SyslogFrame> {
+        let (mut frames, mut messages) = (FrameDecoder::default(), Vec::new());
+        for chunk in stream.chunks(chunk_len) {
+            frames.feed(chunk);
+            messages.extend(std::iter::from_fn(|| frames.next()));
         }
-        all.extend(frames.rest());
-        all
+        messages.extend(frames.finish());
+        messages
     }
 
-    fn read(stream: &[u8], step: usize) -> Vec<String> {
-        read_frames(stream, step).into_iter().map(|frame| String::from_utf8(frame.bytes).unwrap()).collect()
+    fn read(stream: &[u8], chunk_len: usize) -> Vec<String> {
+        read_frames(stream, chunk_len)
+            .into_iter()
+            .map(|frame| String::from_utf8(frame.bytes).unwrap())
+            .collect()
     }
 
     #[test]
     fn nul_ends_a_message_unless_it_has_a_length_prefix() {
         let stream = b"<11>one\0<11>two\n\x007 <11>a\0b\0<11>last\0";
-        for step in 1..=stream.len() {
-            assert_eq!(read(stream, step), ["<11>one", "<11>two", "<11>a\0b", "<11>last"], "{step}");
+        for chunk_len in 1..=stream.len() {
+            assert_eq!(
+                read(stream, chunk_len),
+                ["<11>one", "<11>two", "<11>a\0b", "<11>last"],
+                "{chunk_len}"
+            );
         }
     }
 
@@ -162,47 +171,51 @@ mod tests {
             (format!("{MAX} {full}9 <1>a"), [(MAX, false), (4, true)]),
             (format!("{} {full}x4 <1>a", MAX + 1), [(MAX, true), (4, false)]),
         ] {
-            for step in [65_536, stream.len()] {
-                let frames = read_frames(stream.as_bytes(), step);
+            for chunk_len in [65_536, stream.len()] {
+                let frames = read_frames(stream.as_bytes(), chunk_len);
                 let found: Vec<_> =
                     frames.iter().map(|frame| (frame.bytes.len(), frame.is_truncated)).collect();
-                assert_eq!(found, expected, "{step}");
+                assert_eq!(found, expected, "{chunk_len}");
             }
         }
     }
 
     #[test]
-    fn both_ways_of_framing_are_read_in_any_parts() {
+    fn decodes_both_framings_at_any_chunk_size() {
         let stream = b"<13>one\n7 <13>t\no\n\n5 apples\r\n<1>last";
-        for step in 1..=stream.len() {
-            assert_eq!(read(stream, step), ["<13>one", "<13>t\no", "5 apples\r", "<1>last"], "{step}");
+        for chunk_len in 1..=stream.len() {
+            assert_eq!(
+                read(stream, chunk_len),
+                ["<13>one", "<13>t\no", "5 apples\r", "<1>last"],
+                "{chunk_len}"
+            );
         }
     }
 
     #[test]
-    fn long_messages_are_cut_and_the_next_one_is_found() {
+    fn truncates_long_message_and_decodes_the_next() {
         let long = "x".repeat(MAX_MESSAGE_BYTES + 10);
         for stream in [format!("{long}\n<1>next\n"), format!("{} <1>{long}9 <1>next\n\n", long.len() + 3)] {
-            for step in [1000, 65_536, stream.len()] {
-                let all = read(stream.as_bytes(), step);
-                assert_eq!((all.len(), all[0].len()), (2, MAX_MESSAGE_BYTES), "{step}");
-                assert_eq!(all[1].trim_end(), "<1>next");
+            for chunk_len in [1000, 65_536, stream.len()] {
+                let messages = read(stream.as_bytes(), chunk_len);
+                assert_eq!((messages.len(), messages[0].len()), (2, MAX_MESSAGE_BYTES), "{chunk_len}");
+                assert_eq!(messages[1].trim_end(), "<1>next");
             }
         }
     }
 
     proptest! {
         #[test]
-        fn nothing_is_lost_of_lines(lines in prop::collection::vec("[a-z<>]{1,9}", 0..9), step in 1usize..20) {
-            prop_assert_eq!(read(lines.join("\n").as_bytes(), step), lines);
+        fn newline_framing_round_trips(lines in prop::collection::vec("[a-z<>]{1,9}", 0..9), chunk_len in 1usize..20) {
+            prop_assert_eq!(read(lines.join("\n").as_bytes(), chunk_len), lines);
         }
 
         #[test]
-        fn garbage_ends(bytes in prop::collection::vec(prop_oneof![Just(b'1'), Just(b' '), Just(b'<'), any::<u8>()], 0..200)) {
-            let mut frames = Frames::default();
+        fn terminates_on_arbitrary_input(bytes in prop::collection::vec(prop_oneof![Just(b'1'), Just(b' '), Just(b'<'), any::<u8>()], 0..200)) {
+            let mut frames = FrameDecoder::default();
             frames.feed(&bytes);
             while frames.next().is_some() {}
-            let _ = frames.rest();
+            let _ = frames.finish();
         }
     }
 }

@@ -6,29 +6,29 @@ use tokio::io::AsyncWriteExt;
 
 use super::*;
 use crate::Config;
-use crate::testing::{FakeNode, Setup, Trick, setup};
+use crate::testing::{FakeNode, IngesterFixture, InjectedFault, setup};
 
-async fn start(config: Config) -> (Setup, SocketAddr, Shutdown, tokio::task::JoinHandle<()>) {
+async fn start(config: Config) -> (IngesterFixture, SocketAddr, Shutdown, tokio::task::JoinHandle<()>) {
     let (setup, shutdown) = (setup(config), Shutdown::new());
-    let [of] = SyslogAddress::read_all("shop@127.0.0.1:0").unwrap().try_into().unwrap();
-    let listener = SyslogListener::bind(of).await.unwrap();
+    let [syslog_address] = SyslogAddress::parse_list("shop@127.0.0.1:0").unwrap().try_into().unwrap();
+    let listener = SyslogListener::bind(syslog_address).await.unwrap();
     let address = listener.local_addr().unwrap();
     let running = run_syslog(Arc::clone(&setup.ingester), listener, shutdown.clone());
     let task = tokio::spawn(running);
     (setup, address, shutdown, task)
 }
 
-async fn wait_for(what: &str, is_so: impl Fn() -> bool) {
-    let patience = async {
-        while !is_so() {
+async fn wait_for(description: &str, condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), patience).await.unwrap_or_else(|_| panic!("{what}"));
+    tokio::time::timeout(Duration::from_secs(30), polling).await.unwrap_or_else(|_| panic!("{description}"));
 }
 
 #[tokio::test]
-async fn both_transports_are_written_and_the_rest_at_the_end() {
+async fn writes_udp_and_tcp_messages() {
     let (setup, address, shutdown, task) = start(Config::default()).await;
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     udp.send_to(b"<11>1 2026-01-01T00:00:00Z web app - - - by udp", address).await.unwrap();
@@ -44,31 +44,34 @@ async fn both_transports_are_written_and_the_rest_at_the_end() {
     assert_eq!(lines, ["by udp", "by line", "last"]);
     assert_eq!(setup.records()[0].stream.get("service_name"), Some("app"));
     assert_eq!(setup.memory.usage(), 0);
-    let is_of_shop =
-        |node: &Arc<FakeNode>| node.taken.lock().iter().all(|(_, _, tenant, _)| tenant == "shop");
-    assert!(setup.nodes.iter().all(is_of_shop));
+    let has_only_shop_writes =
+        |node: &Arc<FakeNode>| node.writes.lock().iter().all(|(_, _, tenant, _)| tenant == "shop");
+    assert!(setup.nodes.iter().all(has_only_shop_writes));
 }
 
 #[test]
-fn each_address_has_a_tenant() {
-    let read = |text: &str| -> Vec<(String, String)> {
-        let all = SyslogAddress::read_all(text).unwrap();
-        all.into_iter().map(|of| (of.tenant.as_str().to_owned(), of.address)).collect()
+fn parses_addresses_with_tenants() {
+    let parse = |text: &str| -> Vec<(String, String)> {
+        let addresses = SyslogAddress::parse_list(text).unwrap();
+        addresses
+            .into_iter()
+            .map(|syslog_address| (syslog_address.tenant.as_str().to_owned(), syslog_address.address))
+            .collect()
     };
-    assert_eq!(read(" , "), []);
+    assert_eq!(parse(" , "), []);
     let pair = |tenant: &str, address: &str| (tenant.to_owned(), address.to_owned());
-    assert_eq!(read("[::]:514, shop@a:1"), [pair("default", "[::]:514"), pair("shop", "a:1")]);
-    for wrong in ["@a:1", "a/b@a:1", "tricord@a:1"] {
-        assert!(SyslogAddress::read_all(wrong).is_err(), "{wrong}");
+    assert_eq!(parse("[::]:514, shop@a:1"), [pair("default", "[::]:514"), pair("shop", "a:1")]);
+    for invalid in ["@a:1", "a/b@a:1", "tricord@a:1"] {
+        assert!(SyslogAddress::parse_list(invalid).is_err(), "{invalid}");
     }
 }
 
 /// Checks nothing if `logger` is not installed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_others_wrote_is_understood() {
+async fn accepts_messages_from_util_linux_logger() {
     let (setup, address, shutdown, task) = start(Config::default()).await;
     let (port, mut sent) = (address.port().to_string(), 0);
-    for more in [&["--udp"][..], &["--tcp"], &["--tcp", "--octet-count"], &["--tcp", "--rfc3164"]] {
+    for extra_args in [&["--udp"][..], &["--tcp"], &["--tcp", "--octet-count"], &["--tcp", "--rfc3164"]] {
         let mut logger = std::process::Command::new("logger");
         logger.args([
             "--server",
@@ -80,7 +83,7 @@ async fn a_client_that_others_wrote_is_understood() {
             "--priority",
             "user.warning",
         ]);
-        if !logger.args(more).arg("sold out").status().is_ok_and(|status| status.success()) {
+        if !logger.args(extra_args).arg("sold out").status().is_ok_and(|status| status.success()) {
             break;
         }
         sent += 1;
@@ -96,10 +99,10 @@ async fn a_client_that_others_wrote_is_understood() {
 }
 
 #[tokio::test]
-async fn a_failure_that_passes_loses_nothing() {
+async fn retries_after_transient_failure() {
     let (setup, address, shutdown, task) = start(Config::default()).await;
     let full = tricord_wire::Error::overloaded("full", Duration::from_millis(10));
-    setup.nodes.iter().for_each(|node| node.trick(Trick::Fail(full.clone())));
+    setup.nodes.iter().for_each(|node| node.inject(InjectedFault::Fail(full.clone())));
     let mut tcp = TcpStream::connect(address).await.unwrap();
     tcp.write_all(b"<13>kept\n").await.unwrap();
     wait_for("the record", || setup.records().len() == 1).await;
@@ -108,16 +111,16 @@ async fn a_failure_that_passes_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_flood_has_a_bound() {
-    let (queue, mut waiting) = Queue::new();
-    let (text, from) = (vec![b'x'; 1 << 20], IpAddr::from([127, 0, 0, 1]));
-    let taken = (0..100).filter(|_| queue.try_push(&text, from)).count();
-    assert_eq!(taken, 31);
+async fn queue_is_bounded_in_bytes() {
+    let (queue, mut receiver) = QueueSender::new();
+    let (text, peer) = (vec![b'x'; 1 << 20], IpAddr::from([127, 0, 0, 1]));
+    let accepted = (0..100).filter(|_| queue.try_push(&text, peer)).count();
+    assert_eq!(accepted, 31);
     // A TCP client waits for free capacity.
-    let mut pushing = std::pin::pin!(queue.push(Frame { bytes: text, is_truncated: false }, from));
+    let mut pushing = std::pin::pin!(queue.push(SyslogFrame { bytes: text, is_truncated: false }, peer));
     assert!(futures::poll!(&mut pushing).is_pending());
-    drop(waiting.recv().await);
+    drop(receiver.recv().await);
     pushing.await;
     // A message of any size fits into an empty queue.
-    assert!(Queue::size(&vec![0; QUEUE_BYTES as usize + 1]) <= QUEUE_BYTES);
+    assert!(QueueSender::queued_bytes(&vec![0; QUEUE_CAPACITY_BYTES as usize + 1]) <= QUEUE_CAPACITY_BYTES);
 }

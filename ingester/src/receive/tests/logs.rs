@@ -6,35 +6,38 @@ use std::collections::BTreeMap;
 use tricord_model::Labels;
 
 use super::*;
-use crate::decode::logs::tests::pushed;
-use crate::testing::Record;
+use crate::decode::logs::tests::push_protobuf;
+use crate::testing::ReceivedRecord;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const PUSH: &str = "/loki/api/v1/push";
 const TWO_LINES: &str =
     r#"{"streams":[{"stream":{"app":"shop"},"values":[["1","an error"],["2","fine",{"id":"7"}]]}]}"#;
 
-fn lines(setup: &Setup) -> Vec<String> {
+fn lines(setup: &IngesterFixture) -> Vec<String> {
     setup.records().into_iter().map(|record| record.line).collect()
 }
 
 #[tokio::test]
-async fn a_push_comes_in_every_packing() {
+async fn push_accepts_every_content_encoding() {
     let setup = setup(Config::default());
     for (encoding, body) in [
         ("", TWO_LINES.as_bytes().to_vec()),
         ("gzip", gzip(TWO_LINES.as_bytes())),
         ("deflate", deflate(TWO_LINES.as_bytes())),
     ] {
-        let answer = post(&setup, PUSH, &[JSON, ("content-encoding", encoding)], body).await;
-        assert_eq!((answer.status, answer.text()), (StatusCode::NO_CONTENT, String::new()), "{encoding}");
+        let response = post(&setup, PUSH, &[JSON, ("content-encoding", encoding)], body).await;
+        assert_eq!((response.status, response.text()), (StatusCode::NO_CONTENT, String::new()), "{encoding}");
     }
     assert_eq!(lines(&setup), ["an error", "an error", "an error", "fine", "fine", "fine"]);
     let record = &setup.records()[0];
     assert_eq!(record.stream, Labels::from_pairs([("app", "shop"), ("service_name", "shop")]));
     assert_eq!(record.level(), "error");
     for headers in [&[][..], &[("content-type", V1), ("content-encoding", "snappy")]] {
-        assert_eq!(post(&setup, PUSH, headers, snap(&pushed())).await.status, StatusCode::NO_CONTENT);
+        assert_eq!(
+            post(&setup, PUSH, headers, snappy(&push_protobuf())).await.status,
+            StatusCode::NO_CONTENT
+        );
     }
     assert_eq!((setup.records().len(), setup.memory.usage()), (12, 0));
     let metrics = setup.metrics.encode();
@@ -42,12 +45,12 @@ async fn a_push_comes_in_every_packing() {
 }
 
 #[tokio::test]
-async fn a_push_is_told_what_no_repetition_mends() {
+async fn push_reports_permanent_failures() {
     let setup = setup(Config { max_body_bytes: ByteSize::kib(64), ..Config::default() });
     let body = TWO_LINES.replace("\"1\"", "\"one\"");
-    let answer = post(&setup, PUSH, &[JSON], body).await;
-    assert_eq!(answer.status, StatusCode::BAD_REQUEST);
-    assert!(answer.text().starts_with("1 log records were written, 1 refused: "), "{}", answer.text());
+    let response = post(&setup, PUSH, &[JSON], body).await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST);
+    assert!(response.text().starts_with("1 log records were written, 1 rejected: "), "{}", response.text());
     assert_eq!(lines(&setup), ["fine"]);
     // The status is 400 because some shippers retry 413 and 415 indefinitely.
     let long = format!(r#"{{"streams":[{{"stream":{{}},"values":[["1","{}"]]}}]}}"#, "x".repeat(70_000));
@@ -58,46 +61,52 @@ async fn a_push_is_told_what_no_repetition_mends() {
     assert_eq!(post(&setup, PUSH, &[], "not snappy").await.status, bad);
     assert_eq!(post(&setup, PUSH, &[JSON], "{}").await.status, StatusCode::UNPROCESSABLE_ENTITY);
     for node in &setup.nodes {
-        node.trick(Trick::RefuseLogs(1));
+        node.inject(InjectedFault::RejectLogs(1));
     }
-    let answer = post(&setup, PUSH, &[JSON], TWO_LINES).await;
+    let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
     assert!(
-        answer.status == bad && answer.text().starts_with("1 log records were written, 1"),
+        response.status == bad && response.text().starts_with("1 log records were written, 1"),
         "{}",
-        answer.text()
+        response.text()
     );
     assert_eq!(setup.memory.usage(), 0);
 }
 
 #[tokio::test]
-async fn a_push_comes_again_when_that_may_help() {
+async fn push_returns_503_for_transient_failures() {
     let mut config = Config { request_timeout: HumanDuration::from_millis(100), ..Config::default() };
     (config.limits.named.rate, config.limits.named.burst) = (1.0, 2.0);
     let setup = setup(config);
     let shop = ("x-scope-orgid", "shop");
     assert_eq!(post(&setup, PUSH, &[JSON, shop], TWO_LINES).await.status, StatusCode::NO_CONTENT);
-    let answer = post(&setup, PUSH, &[JSON, shop], TWO_LINES).await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-    assert!(answer.header("retry-after").parse::<u32>().unwrap() > 0);
+    let response = post(&setup, PUSH, &[JSON, shop], TWO_LINES).await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(response.header("retry-after").parse::<u32>().unwrap() > 0);
     for node in &setup.nodes {
         (0..100).for_each(|_| {
-            node.trick(Trick::Fail(tricord_wire::Error::new(tricord_wire::ErrorKind::Unavailable, "away")))
+            node.inject(InjectedFault::Fail(tricord_wire::Error::new(
+                tricord_wire::ErrorKind::Unavailable,
+                "away",
+            )))
         });
     }
-    let answer = post(&setup, PUSH, &[JSON], TWO_LINES).await;
-    assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
+    let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
+    assert_eq!((response.status, response.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
 }
 
 #[tokio::test]
-async fn a_push_comes_again_once_older_data_nodes_are_upgraded() {
+async fn push_to_older_data_node_is_retryable() {
     let setup = setup(Config::default());
     let unreadable = "cannot read a batch: unknown item in a batch";
     for node in &setup.nodes {
-        node.trick(Trick::Fail(tricord_wire::Error::new(tricord_wire::ErrorKind::Invalid, unreadable)));
+        node.inject(InjectedFault::Fail(tricord_wire::Error::new(
+            tricord_wire::ErrorKind::Invalid,
+            unreadable,
+        )));
     }
-    let answer = post(&setup, PUSH, &[JSON], TWO_LINES).await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{}", answer.text());
-    assert!(answer.text().contains("is the data node of an older build?"), "{}", answer.text());
+    let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "{}", response.text());
+    assert!(response.text().contains("the data node may be running an older version"), "{}", response.text());
 }
 
 const OTLP: &str = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]},
@@ -105,34 +114,44 @@ const OTLP: &str = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"servic
     {"timeUnixNano":"18446744073709551615","body":{"stringValue":"never"}}]}]}]}"#;
 
 #[tokio::test]
-async fn otlp_says_how_many_records_are_refused() {
+async fn otlp_reports_rejected_record_count() {
     let setup = setup(Config::default());
     for path in ["/v1/logs", "/otlp/v1/logs", "/api/v1/otlp/v1/logs"] {
-        let answer = post(&setup, path, &[JSON], OTLP).await;
-        assert_eq!(answer.status, StatusCode::OK, "{}", answer.text());
-        let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
-        assert_eq!(answer["partialSuccess"]["rejectedLogRecords"], "1");
+        let response = post(&setup, path, &[JSON], OTLP).await;
+        assert_eq!(response.status, StatusCode::OK, "{}", response.text());
+        let response: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
+        assert_eq!(response["partialSuccess"]["rejectedLogRecords"], "1");
     }
     assert_eq!(lines(&setup), ["sold out"; 3]);
     assert_eq!(setup.records()[0].level(), "error");
-    let bytes = crate::decode::otlp::to_protobuf(Signal::Logs, OTLP.as_bytes()).unwrap();
-    let answer =
+    let bytes = crate::decode::otlp::to_protobuf(OtlpSignal::Logs, OTLP.as_bytes()).unwrap();
+    let response =
         post(&setup, "/v1/logs", &[("content-type", V1), ("content-encoding", "gzip")], gzip(&bytes)).await;
-    type Answer = opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
-    assert_eq!(Answer::decode(answer.body).unwrap().partial_success.unwrap().rejected_log_records, 1);
+    type ExportResponse = opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
+    assert_eq!(
+        ExportResponse::decode(response.body).unwrap().partial_success.unwrap().rejected_log_records,
+        1
+    );
 }
 
-async fn elasticsearch(setup: &Setup, method: &str, path: &str, agent: &str) -> (u16, serde_json::Value) {
+async fn elasticsearch(
+    setup: &IngesterFixture,
+    method: &str,
+    path: &str,
+    agent: &str,
+) -> (u16, serde_json::Value) {
     let request =
         Request::builder().method(method).uri(format!("/elasticsearch{path}")).header("user-agent", agent);
     let request = request.body(Body::empty()).unwrap();
-    let answer = Answer::of(router(Arc::clone(&setup.ingester)).oneshot(request).await.unwrap()).await;
-    assert_eq!(answer.header("x-elastic-product"), "Elasticsearch");
-    (answer.status.as_u16(), serde_json::from_slice(&answer.body).unwrap_or_default())
+    let response =
+        HttpResponse::from_response(router(Arc::clone(&setup.ingester)).oneshot(request).await.unwrap())
+            .await;
+    assert_eq!(response.header("x-elastic-product"), "Elasticsearch");
+    (response.status.as_u16(), serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
 #[tokio::test]
-async fn pushes_and_queries_share_a_path() {
+async fn push_and_query_routes_share_the_loki_prefix() {
     let setup = setup(Config::default());
     let unknown = || async { StatusCode::NOT_FOUND };
     let queries = axum::Router::new()
@@ -148,22 +167,22 @@ async fn pushes_and_queries_share_a_path() {
 }
 
 #[tokio::test]
-async fn shippers_for_elasticsearch_are_let_in() {
+async fn elasticsearch_startup_checks_succeed() {
     let setup = setup(Config::default());
-    let ask = async |method, path| elasticsearch(&setup, method, path, "x").await;
+    let send = async |method, path| elasticsearch(&setup, method, path, "x").await;
     let version = async |agent| elasticsearch(&setup, "GET", "", agent).await.1["version"]["number"].clone();
     assert_eq!(version("Elastic-filebeat/8.19.2 (linux; amd64; abc)").await, "8.19.2");
     assert_eq!(version("Vector/0.40.1").await, "8.17.0");
     assert_eq!(version("filebeat/8.\"x").await, "8.17.0");
-    assert_eq!(ask("GET", "/").await.1["tagline"], "You Know, for Search");
-    assert_eq!(ask("HEAD", "/").await.0, 200);
-    assert_eq!(ask("GET", "/_license").await.1["license"]["status"], "active");
-    assert_eq!(ask("GET", "/_cluster/health").await.0, 200);
-    assert_eq!(ask("GET", "/_nodes/http").await.0, 200);
-    assert_eq!(ask("HEAD", "/_index_template/logs").await.0, 200);
-    assert_eq!(ask("GET", "/_ilm/policy/filebeat").await, (200, serde_json::json!({})));
-    assert_eq!(ask("PUT", "/_data_stream/logs").await.1["acknowledged"], true);
-    assert_eq!(ask("POST", "/logs/_search").await.0, 404);
+    assert_eq!(send("GET", "/").await.1["tagline"], "You Know, for Search");
+    assert_eq!(send("HEAD", "/").await.0, 200);
+    assert_eq!(send("GET", "/_license").await.1["license"]["status"], "active");
+    assert_eq!(send("GET", "/_cluster/health").await.0, 200);
+    assert_eq!(send("GET", "/_nodes/http").await.0, 200);
+    assert_eq!(send("HEAD", "/_index_template/logs").await.0, 200);
+    assert_eq!(send("GET", "/_ilm/policy/filebeat").await, (200, serde_json::json!({})));
+    assert_eq!(send("PUT", "/_data_stream/logs").await.1["acknowledged"], true);
+    assert_eq!(send("POST", "/logs/_search").await.0, 404);
 }
 
 #[tokio::test]
@@ -191,82 +210,84 @@ async fn logstash_can_set_up_templates_and_ilm() {
 }
 
 #[tokio::test]
-async fn documents_come_in_bulk() {
+async fn bulk_request_reports_status_per_item() {
     let setup = setup(Config::default());
     let body =
         "{\"create\":{}}\n{\"@timestamp\":1,\"text\":\"an error\",\"host\":\"h\"}\n{\"index\":{}}\n[]\n";
     let path = "/elasticsearch/logs-x/_bulk?_msg_field=text&filter_path=errors";
-    let answer = post(&setup, path, &[("content-encoding", "gzip")], gzip(body.as_bytes())).await;
-    assert_eq!(answer.status, StatusCode::OK);
-    let good =
+    let response = post(&setup, path, &[("content-encoding", "gzip")], gzip(body.as_bytes())).await;
+    assert_eq!(response.status, StatusCode::OK);
+    let expected_prefix =
         "{\"took\":1,\"errors\":true,\"items\":[{\"create\":{\"status\":201}},{\"index\":{\"status\":400,";
-    assert!(answer.text().starts_with(good), "{}", answer.text());
+    assert!(response.text().starts_with(expected_prefix), "{}", response.text());
     assert_eq!(
         (lines(&setup), setup.records()[0].stream.get("host")),
         (vec!["an error".to_owned()], Some("h"))
     );
     // Documents that exceed a limit are also reported as errors.
-    let labels: String = (0..300).map(|at| format!("l{at},")).collect();
-    let members: Vec<String> = (0..300).map(|at| format!("\"l{at}\":1")).collect();
-    let body = format!("{{\"create\":{{}}}}\n{{{}}}\n", members.join(","));
-    let answer = post(&setup, "/elasticsearch/_bulk", &[("vl-stream-fields", &labels)], body).await;
-    assert!(answer.text().contains("\"errors\":true"), "{}", answer.text());
-    let answer = post(&setup, "/elasticsearch/_bulk", &[], "{\"find\":{}}\n{}\n").await;
+    let labels: String = (0..300).map(|index| format!("l{index},")).collect();
+    let fields: Vec<String> = (0..300).map(|index| format!("\"l{index}\":1")).collect();
+    let body = format!("{{\"create\":{{}}}}\n{{{}}}\n", fields.join(","));
+    let response = post(&setup, "/elasticsearch/_bulk", &[("vl-stream-fields", &labels)], body).await;
+    assert!(response.text().contains("\"errors\":true"), "{}", response.text());
+    let response = post(&setup, "/elasticsearch/_bulk", &[], "{\"find\":{}}\n{}\n").await;
     assert_eq!(
-        (answer.status, answer.header("x-elastic-product")),
+        (response.status, response.header("x-elastic-product")),
         (StatusCode::BAD_REQUEST, "Elasticsearch")
     );
 }
 
 #[tokio::test]
-async fn a_journal_of_any_length_is_written_while_it_comes() {
+async fn streams_journal_larger_than_body_limit() {
     // Every batch is larger than `max_body_bytes`.
     let setup = setup(Config { max_body_bytes: ByteSize::kib(1), ..Config::default() });
     let entry =
-        |at: usize| format!("__REALTIME_TIMESTAMP={at}\n_HOSTNAME=h\nMESSAGE={}\n\n", "x".repeat(1000));
-    let parts = (0..12_000).map(move |at| Ok::<_, std::convert::Infallible>(entry(at)));
+        |index: usize| format!("__REALTIME_TIMESTAMP={index}\n_HOSTNAME=h\nMESSAGE={}\n\n", "x".repeat(1000));
+    let parts = (0..12_000).map(move |index| Ok::<_, std::convert::Infallible>(entry(index)));
     let headers = [("content-type", "application/vnd.fdo.journal")];
     let body = Body::from_stream(futures::stream::iter(parts));
-    let answer = post(&setup, "/journald/upload", &headers, body).await;
-    assert_eq!((answer.status, &*answer.text()), (StatusCode::OK, "OK\n"));
+    let response = post(&setup, "/journald/upload", &headers, body).await;
+    assert_eq!((response.status, &*response.text()), (StatusCode::OK, "OK\n"));
     assert_eq!((setup.records().len(), setup.memory.usage()), (12_000, 0));
     assert!(setup.nodes.iter().map(|node| *node.calls.lock()).sum::<usize>() > 2);
-    let cut = post(&setup, "/journald/upload", &headers, "MESSAGE=half").await;
-    assert_eq!(cut.status, StatusCode::BAD_REQUEST);
+    let truncated = post(&setup, "/journald/upload", &headers, "MESSAGE=half").await;
+    assert_eq!(truncated.status, StatusCode::BAD_REQUEST);
 }
 
 #[tokio::test]
-async fn a_journal_may_be_packed_buffer_by_buffer() {
+async fn accepts_journal_with_multiple_zstd_frames() {
     let setup = setup(Config::default());
     let journal: String =
-        (0..5000).map(|at| format!("__REALTIME_TIMESTAMP={at}\nMESSAGE=number {at}\n\n")).collect();
-    let pack = |part: &[u8]| zstd::encode_all(part, 3).unwrap();
-    let packed: Vec<u8> = journal.as_bytes().chunks(16_384).flat_map(pack).collect();
+        (0..5000).map(|index| format!("__REALTIME_TIMESTAMP={index}\nMESSAGE=number {index}\n\n")).collect();
+    let compress = |part: &[u8]| zstd::encode_all(part, 3).unwrap();
+    let compressed: Vec<u8> = journal.as_bytes().chunks(16_384).flat_map(compress).collect();
     let headers = [("content-encoding", "zstd")];
-    let answer = post(&setup, "/journald/upload", &headers, packed).await;
+    let response = post(&setup, "/journald/upload", &headers, compressed).await;
     assert_eq!(
-        (answer.status, answer.header("accept-encoding")),
+        (response.status, response.header("accept-encoding")),
         (StatusCode::OK, "zstd"),
         "{}",
-        answer.text()
+        response.text()
     );
     let lines = lines(&setup);
     assert!(
-        lines.iter().enumerate().all(|(at, line)| *line == format!("number {at}")) && lines.len() == 5000
+        lines.iter().enumerate().all(|(index, line)| *line == format!("number {index}"))
+            && lines.len() == 5000
     );
-    let bomb = pack(&vec![b'\n'; 64 << 20]);
-    let answer = post(&setup, "/journald/upload", &headers, bomb).await;
+    let bomb = compress(&vec![b'\n'; 64 << 20]);
+    let response = post(&setup, "/journald/upload", &headers, bomb).await;
     assert!(
-        answer.status == StatusCode::BAD_REQUEST && answer.text().contains("grows too much"),
+        response.status == StatusCode::BAD_REQUEST
+            && response.text().contains("compression ratio is too high"),
         "{}",
-        answer.text()
+        response.text()
     );
 }
 
 /// Loads a JSON or JSON Lines file from the directory of recorded responses.
-fn recorded(name: &str) -> Vec<serde_json::Value> {
-    let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/logql";
-    let text = std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
+fn load_fixture(name: &str) -> Vec<serde_json::Value> {
+    let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/logql";
+    let text = std::fs::read_to_string(format!("{directory}/{name}")).unwrap();
     match name.ends_with(".jsonl") {
         true => text.lines().map(|line| serde_json::from_str(line).unwrap()).collect(),
         false => vec![serde_json::from_str(&text).unwrap()],
@@ -284,10 +305,10 @@ fn push_body(streams: &[serde_json::Value]) -> String {
 
 #[tokio::test]
 #[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
-async fn pushes_get_the_recorded_statuses() {
-    let cases = recorded("cases.jsonl");
+async fn push_statuses_match_recorded_responses() {
+    let cases = load_fixture("cases.jsonl");
     // Tricord's limits are higher, and the ingester does not check the age of records.
-    let wider = ["a-push-011", "a-push-013", "a-push-029"];
+    let accepted_only_by_tricord = ["a-push-011", "a-push-013", "a-push-029"];
     let mut checked = 0;
     for case in cases.iter().filter(|case| case["kind"] == "push") {
         let setup = setup(Config::default());
@@ -297,7 +318,11 @@ async fn pushes_get_the_recorded_statuses() {
         };
         let status = post(&setup, PUSH, &[JSON], body).await.status.as_u16();
         let id = case["id"].as_str().unwrap();
-        let expected = if wider.contains(&id) { 204 } else { case["answer"]["status"].as_u64().unwrap() };
+        let expected = if accepted_only_by_tricord.contains(&id) {
+            204
+        } else {
+            case["answer"]["status"].as_u64().unwrap()
+        };
         assert_eq!(u64::from(status), expected, "{case}");
         checked += 1;
     }
@@ -313,22 +338,27 @@ fn metadata(value: &serde_json::Value) -> Option<BTreeMap<String, String>> {
 
 /// Compares `records` with the recorded results of queries that are plain stream selectors. Returns the
 /// number of entries compared.
-fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&str) -> bool) -> usize {
+fn compare_with_recorded(
+    cases: &[serde_json::Value],
+    records: &[ReceivedRecord],
+    is_wanted: impl Fn(&str) -> bool,
+) -> usize {
     let mut compared = 0;
     for case in
         cases.iter().filter(|case| case["kind"] == "range" && is_wanted(case["area"].as_str().unwrap()))
     {
         let query = case["params"]["query"].as_str().unwrap();
-        let is_whole = query.starts_with('{') && query.ends_with('}') && !query.contains('|');
-        for stream in case["answer"]["result"].as_array().into_iter().flatten().filter(|_| is_whole) {
+        let is_plain_selector = query.starts_with('{') && query.ends_with('}') && !query.contains('|');
+        for stream in case["answer"]["result"].as_array().into_iter().flatten().filter(|_| is_plain_selector)
+        {
             let labels = stream["stream"].as_object().into_iter().flatten();
             let labels: Vec<(&str, &str)> =
                 labels.map(|(name, value)| (&**name, value.as_str().unwrap())).collect();
             for value in stream["values"].as_array().into_iter().flatten() {
                 let (time, line) = (value[0].as_i64().unwrap(), value[1].as_str().unwrap());
-                let is_it = |record: &&Record| {
+                let is_match = |record: &&ReceivedRecord| {
                     // Unless labels are categorized, responses include metadata in the stream labels.
-                    let says = |name: &str| {
+                    let field_value = |name: &str| {
                         record
                             .stream
                             .get(name)
@@ -336,23 +366,23 @@ fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&
                     };
                     record.time_ns == time
                         && record.line == line
-                        && labels.iter().all(|(name, value)| says(name) == Some(value))
+                        && labels.iter().all(|(name, value)| field_value(name) == Some(value))
                 };
-                let found = records.iter().find(is_it);
+                let found = records.iter().find(is_match);
                 assert!(
                     found.is_some(),
-                    "{query} has {line:?} at {time} in {labels:?}; here: {:?}",
+                    "missing record {line:?} at {time} in {labels:?} for {query}; records at that time: {:?}",
                     records.iter().filter(|record| record.time_ns == time).collect::<Vec<_>>()
                 );
                 if let (Some(record), Some(expected)) = (found, metadata(value)) {
-                    let mut here: BTreeMap<String, String> = record
+                    let mut actual: BTreeMap<String, String> = record
                         .metadata
                         .iter()
                         .map(|(name, value)| (name.to_owned(), value.to_owned()))
                         .collect();
                     // The reference server does not store this field.
-                    here.remove("event_name");
-                    assert_eq!(here, expected, "{line}");
+                    actual.remove("event_name");
+                    assert_eq!(actual, expected, "{line}");
                 }
                 compared += 1;
             }
@@ -363,16 +393,17 @@ fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&
 
 #[tokio::test]
 #[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
-async fn labels_and_levels_are_the_recorded_ones() {
-    let (cases, data, otlp) = (recorded("cases.jsonl"), recorded("data.jsonl"), recorded("otlp_logs.json"));
+async fn labels_and_levels_match_recorded_responses() {
+    let (cases, data, otlp) =
+        (load_fixture("cases.jsonl"), load_fixture("data.jsonl"), load_fixture("otlp_logs.json"));
     let pushes = setup(Config::default());
     for stream in &data {
-        let answer = post(&pushes, PUSH, &[JSON], push_body(std::slice::from_ref(stream))).await;
-        assert_eq!(answer.status, StatusCode::NO_CONTENT, "{}", answer.text());
+        let response = post(&pushes, PUSH, &[JSON], push_body(std::slice::from_ref(stream))).await;
+        assert_eq!(response.status, StatusCode::NO_CONTENT, "{}", response.text());
     }
-    assert!(compare(&cases, &pushes.records(), |area| !matches!(area, "otlp" | "push")) > 100);
+    assert!(compare_with_recorded(&cases, &pushes.records(), |area| !matches!(area, "otlp" | "push")) > 100);
     let exports = setup(Config::default());
-    let answer = post(&exports, "/otlp/v1/logs", &[JSON], otlp[0].to_string()).await;
-    assert_eq!((answer.status, &*answer.text()), (StatusCode::OK, "{}"));
-    assert!(compare(&cases, &exports.records(), |area| area == "otlp") > 20);
+    let response = post(&exports, "/otlp/v1/logs", &[JSON], otlp[0].to_string()).await;
+    assert_eq!((response.status, &*response.text()), (StatusCode::OK, "{}"));
+    assert!(compare_with_recorded(&cases, &exports.records(), |area| area == "otlp") > 20);
 }

@@ -1,51 +1,51 @@
 //! Tests of how the receivers report and count data that rate limits, label limits or data nodes reject.
 
 use super::*;
-use crate::testing::another;
+use crate::testing::another_ingester;
 
 #[tokio::test]
-async fn a_rate_limit_says_when_to_come_back() {
+async fn rate_limit_returns_503_with_retry_after() {
     let mut config = Config::default();
     config.limits.named.rate = 1.0;
     config.limits.named.burst = 1.0;
     let setup = setup(config);
     let headers = [("content-type", "application/json"), ("x-scope-orgid", "shop")];
     assert_eq!(post(&setup, "/v1/metrics", &headers, OTLP_GAUGE).await.status, StatusCode::OK);
-    let answer = post(&setup, "/v1/metrics", &headers, OTLP_GAUGE).await;
+    let response = post(&setup, "/v1/metrics", &headers, OTLP_GAUGE).await;
     // The status is 503 because Prometheus drops the data on 429.
-    assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
-    assert!(answer.text().contains("tricord tenant limits shop --rate"), "{}", answer.text());
+    assert_eq!((response.status, response.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
+    assert!(response.text().contains("tricord tenant limits shop --rate"), "{}", response.text());
 }
 
 #[tokio::test]
-async fn a_rate_is_that_of_all_ingesters() {
+async fn rate_limit_is_shared_by_all_ingesters() {
     let mut config = Config::default();
     config.limits.named.rate = 10.0;
     config.limits.named.burst = 3.0;
     let first = setup(config.clone());
-    let second = Setup { ingester: another(&first, config), ..setup(Config::default()) };
+    let second = IngesterFixture { ingester: another_ingester(&first, config), ..setup(Config::default()) };
     let headers = [("content-type", "application/json"), ("x-scope-orgid", "shop")];
-    let taken = async |setup: &Setup| {
-        let mut taken = 0;
+    let count_accepted = async |setup: &IngesterFixture| {
+        let mut accepted = 0;
         while post(setup, "/v1/metrics", &headers, OTLP_GAUGE).await.status == StatusCode::OK {
-            taken += 1;
+            accepted += 1;
         }
-        taken
+        accepted
     };
-    assert_eq!([taken(&first).await, taken(&second).await], [3, 0]);
+    assert_eq!([count_accepted(&first).await, count_accepted(&second).await], [3, 0]);
     // If the data nodes do not support shared rate limits, each ingester enforces the limit locally.
     for node in &first.nodes {
-        node.is_old.store(true, std::sync::atomic::Ordering::Relaxed);
+        node.is_old_version.store(true, std::sync::atomic::Ordering::Relaxed);
     }
-    let all = async { while taken(&first).await < 3 {} };
-    tokio::time::timeout(std::time::Duration::from_secs(20), all).await.unwrap();
+    let polling = async { while count_accepted(&first).await < 3 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(20), polling).await.unwrap();
 }
 
 /// The histogram point becomes five series, and `target_info` corresponds to no point, but clients count data
 /// points.
 #[tokio::test]
-async fn refused_points_are_counted_as_points() {
-    let point = |at: u64| format!(r#""timeUnixNano":"{}""#, at * 1_000_000_000);
+async fn rejections_are_counted_in_data_points() {
+    let point = |seconds: u64| format!(r#""timeUnixNano":"{}""#, seconds * 1_000_000_000);
     let body = format!(
         r#"{{"resourceMetrics":[{{"resource":{{"attributes":[
             {{"key":"service.name","value":{{"stringValue":"shop"}}}},{{"key":"host.name","value":{{"stringValue":"a"}}}}]}},
@@ -57,14 +57,15 @@ async fn refused_points_are_counted_as_points() {
         point(60),
         point(600)
     );
-    let rejected = async |config: Config, refused_before_ms: i64| {
+    let rejected = async |config: Config, reject_before_ms: i64| {
         let setup = setup(config);
         for node in &setup.nodes {
-            node.trick(Trick::RefuseBefore(refused_before_ms));
+            node.inject(InjectedFault::RejectBefore(reject_before_ms));
         }
-        let answer = post(&setup, "/v1/metrics", &[("content-type", "application/json")], body.clone()).await;
-        let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
-        answer["partialSuccess"]["rejectedDataPoints"].as_str().map(str::to_owned)
+        let response =
+            post(&setup, "/v1/metrics", &[("content-type", "application/json")], body.clone()).await;
+        let response: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
+        response["partialSuccess"]["rejectedDataPoints"].as_str().map(str::to_owned)
     };
     assert_eq!(rejected(Config::default(), 0).await, None);
     assert_eq!(rejected(Config::default(), 200_000).await.unwrap(), "2");
@@ -76,25 +77,29 @@ async fn refused_points_are_counted_as_points() {
 
 /// For example, a bot sends a malformed header, which ends up in an attribute of one span among thousands.
 #[tokio::test]
-async fn text_that_is_not_utf8_fails_nothing() {
+async fn invalid_utf8_in_otlp_protobuf_is_replaced() {
     let spans = OTLP_TRACE.replace("\"traceId\":\"\"", "\"traceId\":\"5b8efff798038103d269b633813fc60c\"");
     let requests = [
-        (Signal::Traces, "/v1/traces", spans.replace("\"b\"", "\"b??\"")),
-        (Signal::Metrics, "/v1/metrics", OTLP_GAUGE.replace("temp", "temp\",\"description\":\"b??")),
+        (OtlpSignal::Traces, "/v1/traces", spans.replace("\"b\"", "\"b??\"")),
+        (OtlpSignal::Metrics, "/v1/metrics", OTLP_GAUGE.replace("temp", "temp\",\"description\":\"b??")),
     ];
     let setup = setup(Config::default());
     for (signal, path, json) in requests {
         let mut bytes = crate::decode::otlp::to_protobuf(signal, json.as_bytes()).unwrap();
-        let at = bytes.windows(3).position(|three| three == b"b??").unwrap();
-        bytes[at + 1..at + 3].copy_from_slice(b"\xfe\xff");
+        let offset = bytes.windows(3).position(|window| window == b"b??").unwrap();
+        bytes[offset + 1..offset + 3].copy_from_slice(b"\xfe\xff");
         let headers = [("content-type", V1), ("content-encoding", "gzip")];
-        let answer = post(&setup, path, &headers, gzip(&bytes)).await;
-        assert!(answer.status == StatusCode::OK && answer.text().contains("U+FFFD"), "{}", answer.text());
+        let response = post(&setup, path, &headers, gzip(&bytes)).await;
+        assert!(
+            response.status == StatusCode::OK && response.text().contains("U+FFFD"),
+            "{}",
+            response.text()
+        );
     }
     let batch = setup.batch();
     let name = &batch.spans[1].span;
-    assert!(batch.spans.len() == 2 && name.windows(7).any(|seven| seven == "b\u{fffd}\u{fffd}".as_bytes()));
-    assert_eq!((batch.samples(), &*batch.metadata[0].1.help), (1, "b\u{fffd}\u{fffd}"));
+    assert!(batch.spans.len() == 2 && name.windows(7).any(|window| window == "b\u{fffd}\u{fffd}".as_bytes()));
+    assert_eq!((batch.sample_count(), &*batch.metadata[0].1.help), (1, "b\u{fffd}\u{fffd}"));
     assert_eq!(setup.memory.usage(), 0);
 }
 
@@ -113,11 +118,18 @@ async fn invalid_text_in_otlp_json_is_replaced() {
         for (path, json) in &requests {
             let (before, after) = json.split_once('?').unwrap();
             let body = [before.as_bytes(), invalid, after.as_bytes()].concat();
-            let answer = post(&setup, path, &[("content-type", "application/json")], body).await;
-            assert!(answer.status == StatusCode::OK && answer.text().contains("U+FFFD"), "{}", answer.text());
+            let response = post(&setup, path, &[("content-type", "application/json")], body).await;
+            assert!(
+                response.status == StatusCode::OK && response.text().contains("U+FFFD"),
+                "{}",
+                response.text()
+            );
         }
         let batch = setup.batch();
-        assert_eq!((batch.spans.len(), batch.samples(), &*batch.metadata[0].1.help), (2, 1, "b\u{fffd}"));
+        assert_eq!(
+            (batch.spans.len(), batch.sample_count(), &*batch.metadata[0].1.help),
+            (2, 1, "b\u{fffd}")
+        );
         assert_eq!(setup.records()[0].line, "b\u{fffd}");
         assert_eq!(setup.memory.usage(), 0);
     }
@@ -137,11 +149,11 @@ async fn errors_name_the_missing_header() {
         ("/api/v1/write", form, "", &plain, "/api/v1/import/prometheus"),
     ] {
         let headers = [("content-type", content_type), ("content-encoding", encoding)];
-        let answer = post(&setup, path, &headers, body.clone()).await;
+        let response = post(&setup, path, &headers, body.clone()).await;
         assert!(
-            answer.status.is_client_error() && answer.text().contains(expected),
+            response.status.is_client_error() && response.text().contains(expected),
             "{path}: {}",
-            answer.text()
+            response.text()
         );
     }
 }
@@ -151,7 +163,7 @@ async fn a_lone_surrogate_does_not_reject_a_zipkin_span() {
     let setup = setup(Config::default());
     let body = r#"[{"traceId":"5b8efff798038103d269b633813fc60c","id":"eee19b7ec3c1b174","name":"chat",
         "timestamp":60000000,"duration":5,"tags":{"prompt":"hello \ud83d"}}]"#;
-    let answer = post(&setup, "/api/v2/spans", &[("content-type", "application/json")], body).await;
-    assert_eq!((answer.status, answer.text()), (StatusCode::ACCEPTED, String::new()));
+    let response = post(&setup, "/api/v2/spans", &[("content-type", "application/json")], body).await;
+    assert_eq!((response.status, response.text()), (StatusCode::ACCEPTED, String::new()));
     assert!(String::from_utf8_lossy(&setup.batch().spans[0].span).contains("hello \u{fffd}"));
 }

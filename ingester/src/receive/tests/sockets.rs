@@ -21,21 +21,21 @@ use tonic::transport::Channel;
 use tricord_model::{ByteSize, HumanDuration};
 use tricord_runtime::Shutdown;
 
-use crate::testing::{Setup, setup};
-use crate::{Config, Listeners, run};
+use crate::testing::{IngesterFixture, setup};
+use crate::{Config, IngesterListeners, run};
 
-struct Server {
-    setup: Setup,
+struct TestServer {
+    setup: IngesterFixture,
     http: std::net::SocketAddr,
     channel: Channel,
     shutdown: Shutdown,
     task: tokio::task::JoinHandle<Result<(), tricord_http_server::Error>>,
 }
 
-impl Server {
+impl TestServer {
     async fn start(config: Config) -> Self {
         let setup = setup(config);
-        let listeners = Listeners {
+        let listeners = IngesterListeners {
             otlp_grpc: TcpListener::bind("127.0.0.1:0").await.unwrap(),
             otlp_http: TcpListener::bind("127.0.0.1:0").await.unwrap(),
             syslog: Vec::new(),
@@ -44,11 +44,10 @@ impl Server {
         let http = listeners.otlp_http.local_addr().unwrap();
         let grpc = format!("http://{}", listeners.otlp_grpc.local_addr().unwrap());
         let shutdown = Shutdown::new();
-        let (ingester, ending) = (setup.ingester.clone(), shutdown.clone());
-        let task =
-            tokio::spawn(
-                async move { run(ingester, listeners, &tricord_runtime::Metrics::new(), ending).await },
-            );
+        let (ingester, task_shutdown) = (setup.ingester.clone(), shutdown.clone());
+        let task = tokio::spawn(async move {
+            run(ingester, listeners, &tricord_runtime::Metrics::new(), task_shutdown).await
+        });
         let channel = Channel::from_shared(grpc).unwrap().connect().await.unwrap();
         Self { setup, http, channel, shutdown, task }
     }
@@ -61,9 +60,9 @@ impl Server {
 }
 
 fn gauge(points: usize) -> ExportMetricsServiceRequest {
-    let point = |at: usize| NumberDataPoint {
-        time_unix_nano: at as u64 * 1_000_000,
-        value: Some(number_data_point::Value::AsInt(at as i64)),
+    let point = |index: usize| NumberDataPoint {
+        time_unix_nano: index as u64 * 1_000_000,
+        value: Some(number_data_point::Value::AsInt(index as i64)),
         ..NumberDataPoint::default()
     };
     let gauge = Gauge { data_points: (1..=points).map(point).collect() };
@@ -88,26 +87,27 @@ fn records(count: u64) -> ExportLogsServiceRequest {
 }
 
 #[tokio::test]
-async fn a_generated_client_is_understood() {
-    let server = Server::start(Config { max_body_bytes: ByteSize::mib(1), ..Config::default() }).await;
+async fn accepts_generated_grpc_clients() {
+    let server = TestServer::start(Config { max_body_bytes: ByteSize::mib(1), ..Config::default() }).await;
     let metrics = MetricsServiceClient::new(server.channel.clone());
     for encoding in [None, Some(CompressionEncoding::Gzip), Some(CompressionEncoding::Zstd)] {
         let mut client = metrics.clone();
         if let Some(encoding) = encoding {
             client = client.send_compressed(encoding).accept_compressed(encoding);
         }
-        let answer = client.export(gauge(10)).await.unwrap().into_inner();
-        assert_eq!(answer.partial_success, None);
+        let response = client.export(gauge(10)).await.unwrap().into_inner();
+        assert_eq!(response.partial_success, None);
     }
-    assert_eq!(server.setup.batch().samples(), 30);
+    assert_eq!(server.setup.batch().sample_count(), 30);
     // The first span has all-zero IDs.
-    let answer = TraceServiceClient::new(server.channel.clone()).export(spans(4)).await.unwrap().into_inner();
-    assert_eq!(answer.partial_success.unwrap().rejected_spans, 1);
+    let response =
+        TraceServiceClient::new(server.channel.clone()).export(spans(4)).await.unwrap().into_inner();
+    assert_eq!(response.partial_success.unwrap().rejected_spans, 1);
     let status = metrics.clone().export(gauge(100_000)).await.unwrap_err();
     assert_eq!((status.code(), status.details().is_empty()), (Code::ResourceExhausted, false));
-    let answer =
+    let response =
         LogsServiceClient::new(server.channel.clone()).export(records(3)).await.unwrap().into_inner();
-    assert_eq!((answer.partial_success, server.setup.records().len()), (None, 3));
+    assert_eq!((response.partial_success, server.setup.records().len()), (None, 3));
     let mut request = tonic::Request::new(gauge(1));
     request.metadata_mut().insert("x-scope-orgid", "a/b".parse().unwrap());
     assert_eq!(metrics.clone().export(request).await.unwrap_err().code(), Code::InvalidArgument);
@@ -116,40 +116,41 @@ async fn a_generated_client_is_understood() {
 }
 
 /// Sends raw bytes and reads until the response headers are complete or the server closes the connection.
-async fn raw(server: &Server, bytes: &[u8]) -> String {
+async fn send_raw(server: &TestServer, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(server.http).await.unwrap();
     stream.write_all(bytes).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let read = async {
         let mut buffer = [0; 4096];
-        while !answer.windows(4).any(|four| four == b"\r\n\r\n") {
+        while !response.windows(4).any(|window| window == b"\r\n\r\n") {
             match stream.read(&mut buffer).await {
                 Ok(0) | Err(_) => break,
-                Ok(n) => answer.extend_from_slice(&buffer[..n]),
+                Ok(n) => response.extend_from_slice(&buffer[..n]),
             }
         }
     };
     tokio::time::timeout(Duration::from_secs(20), read).await.unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
-async fn broken_requests_leave_the_server_up() {
+async fn server_survives_malformed_requests() {
     let server =
-        Server::start(Config { body_timeout: HumanDuration::from_millis(50), ..Config::default() }).await;
+        TestServer::start(Config { body_timeout: HumanDuration::from_millis(50), ..Config::default() }).await;
     let head = "POST /v1/traces HTTP/1.1\r\nhost: t\r\ncontent-type: application/json\r\n";
-    let half = raw(&server, format!("{head}content-length: 100\r\n\r\n{{\"res").as_bytes()).await;
+    let half = send_raw(&server, format!("{head}content-length: 100\r\n\r\n{{\"res").as_bytes()).await;
     assert!(half.starts_with("HTTP/1.1 503"), "{half}");
-    let huge = raw(&server, format!("{head}content-length: 99999999999\r\n\r\n").as_bytes()).await;
+    let huge = send_raw(&server, format!("{head}content-length: 99999999999\r\n\r\n").as_bytes()).await;
     assert!(huge.starts_with("HTTP/1.1 413"), "{huge}");
-    let garbage = raw(&server, b"\x16\x03\x01 this is not HTTP\r\n\r\n").await;
+    let garbage = send_raw(&server, b"\x16\x03\x01 this is not HTTP\r\n\r\n").await;
     assert!(garbage.is_empty() || garbage.starts_with("HTTP/1.1 400"), "{garbage}");
     // A client that disconnects in the middle of its body.
-    let mut gone = TcpStream::connect(server.http).await.unwrap();
-    gone.write_all(format!("{head}content-length: 100\r\n\r\n{{").as_bytes()).await.unwrap();
-    drop(gone);
-    let fine =
-        raw(&server, format!("{head}content-length: 2\r\nconnection: close\r\n\r\n{{}}").as_bytes()).await;
-    assert!(fine.starts_with("HTTP/1.1 200"), "{fine}");
+    let mut disconnecting = TcpStream::connect(server.http).await.unwrap();
+    disconnecting.write_all(format!("{head}content-length: 100\r\n\r\n{{").as_bytes()).await.unwrap();
+    drop(disconnecting);
+    let valid =
+        send_raw(&server, format!("{head}content-length: 2\r\nconnection: close\r\n\r\n{{}}").as_bytes())
+            .await;
+    assert!(valid.starts_with("HTTP/1.1 200"), "{valid}");
     server.stop().await;
 }

@@ -8,13 +8,13 @@ const SPANS: &str = r#"[
     {"traceId":"5b8efff798038103d269b633813fc60c","id":"eee19b7ec3c1b175","name":"b","timestamp":2}]"#;
 
 #[tokio::test]
-async fn good_spans_are_taken_and_bad_ones_told() {
+async fn accepts_valid_spans_and_reports_invalid_spans() {
     let setup = setup(Config::default());
     let json = ("content-type", "application/json");
     for headers in [&[json][..], &[], &[json, ("content-encoding", "gzip")]] {
         let body = if headers.len() == 2 { gzip(SPANS.as_bytes()) } else { SPANS.into() };
-        let answer = post(&setup, PATH, headers, body).await;
-        assert_eq!((answer.status, answer.text()), (StatusCode::ACCEPTED, String::new()), "{headers:?}");
+        let response = post(&setup, PATH, headers, body).await;
+        assert_eq!((response.status, response.text()), (StatusCode::ACCEPTED, String::new()), "{headers:?}");
     }
     assert_eq!(setup.batch().spans.len(), 6);
     let protobuf = ("content-type", "application/x-protobuf");
@@ -29,13 +29,17 @@ async fn good_spans_are_taken_and_bad_ones_told() {
     assert_eq!(post(&setup, PATH, &[json], "[]").await.status, StatusCode::ACCEPTED);
 
     put::bytes(1, b"", &mut list);
-    let answer = post(&setup, PATH, &[protobuf], list).await;
-    assert_eq!(answer.status, StatusCode::ACCEPTED, "a sender would drop or repeat all of them");
-    assert!(answer.text().starts_with("1 spans were written, 1 refused: "), "{}", answer.text());
+    let response = post(&setup, PATH, &[protobuf], list).await;
+    assert_eq!(
+        response.status,
+        StatusCode::ACCEPTED,
+        "on an error status, the client would drop or retry all spans"
+    );
+    assert!(response.text().starts_with("1 spans were written, 1 rejected: "), "{}", response.text());
     assert_eq!(setup.batch().spans.len(), 8);
-    let answer = post(&setup, PATH, &[json], r#"[{"traceId":"x"}]"#).await;
-    assert_eq!(answer.status, StatusCode::BAD_REQUEST);
-    assert!(answer.text().starts_with("0 spans were written, 1 refused: "), "{}", answer.text());
+    let response = post(&setup, PATH, &[json], r#"[{"traceId":"x"}]"#).await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST);
+    assert!(response.text().starts_with("0 spans were written, 1 rejected: "), "{}", response.text());
     for (headers, body, status) in [
         (&[json][..], "{}", StatusCode::BAD_REQUEST),
         (&[protobuf], "[]", StatusCode::BAD_REQUEST),

@@ -2,11 +2,11 @@
 
 use tricord_model::Labels;
 
-use super::super::Strategy;
+use super::super::TranslationStrategy;
 use super::*;
-use crate::decode::Decoded;
-use crate::decode::otlp::{Signal, build, to_protobuf};
-use crate::translate::tests::both;
+use crate::decode::DecodedRequest;
+use crate::decode::otlp::{OtlpSignal, build, to_protobuf};
+use crate::translate::tests::translate_and_compare;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
@@ -17,25 +17,28 @@ fn request(attributes: &str, metrics: &str) -> Vec<u8> {
             "scope":{{"name":"lib","version":"2","attributes":[{}]}},"schemaUrl":"url","metrics":[{metrics}]}}]}}]}}"#,
         attribute("k", "v")
     );
-    to_protobuf(Signal::Metrics, json.as_bytes()).unwrap()
+    to_protobuf(OtlpSignal::Metrics, json.as_bytes()).unwrap()
 }
 
 fn attribute(key: &str, value: &str) -> String {
     format!(r#"{{"key":"{key}","value":{{"stringValue":"{value}"}}}}"#)
 }
 
-fn with(translation: &Translation, attributes: &str, metrics: &str) -> Decoded {
-    both(&request(attributes, metrics), translation, &mut Allowance::new(1 << 20)).unwrap()
+fn translate_with(translation: &TranslationConfig, attributes: &str, metrics: &str) -> DecodedRequest {
+    translate_and_compare(&request(attributes, metrics), translation, &mut DecodeBudget::new(1 << 20))
+        .unwrap()
 }
 
 /// Formats a series as its labels, `time[@start]=value` for each sample, and `delta` if applicable.
-fn line(series: &SeriesBatch) -> String {
+fn format_series(series: &SeriesBatch) -> String {
     let samples = series.samples.iter().map(|sample| {
         let start = if sample.start_ms == 0 { String::new() } else { format!("@{}", sample.start_ms) };
         match &sample.value {
-            Value::Float(value) if tricord_model::is_stale(*value) => format!("{}{start}=stale", sample.t_ms),
-            Value::Float(value) => format!("{}{start}={value}", sample.t_ms),
-            Value::Histogram(h) => format!("{}{start}=native {} {}", sample.t_ms, h.count, h.sum),
+            SampleValue::Float(value) if tricord_model::is_stale(*value) => {
+                format!("{}{start}=stale", sample.t_ms)
+            }
+            SampleValue::Float(value) => format!("{}{start}={value}", sample.t_ms),
+            SampleValue::Histogram(h) => format!("{}{start}=native {} {}", sample.t_ms, h.count, h.sum),
         }
     });
     let samples = samples.collect::<Vec<_>>().join(" ");
@@ -46,16 +49,16 @@ fn line(series: &SeriesBatch) -> String {
 
 #[track_caller]
 fn check(attributes: &str, metrics: &str, expected: &[&str]) {
-    let decoded = with(&Translation::default(), attributes, metrics);
+    let decoded = translate_with(&TranslationConfig::default(), attributes, metrics);
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
-    assert_eq!(decoded.batch.series.iter().map(line).collect::<Vec<_>>(), expected);
+    assert_eq!(decoded.batch.series.iter().map(format_series).collect::<Vec<_>>(), expected);
 }
 
 /// The JSON fields of a data point with a timestamp of 60 s and a start time of 30 s.
 const POINT: &str = r#""startTimeUnixNano":"30000000000","timeUnixNano":"60000000000""#;
 
 #[test]
-fn gauges_and_sums() {
+fn translates_gauges_and_sums() {
     let point =
         |value: &str| format!(r#"{{{POINT},{value},"attributes":[{}]}}"#, attribute("http.method", "GET"));
     let gauge = |value: &str| {
@@ -81,7 +84,7 @@ fn gauges_and_sums() {
 }
 
 #[test]
-fn histograms_of_both_kinds_and_summaries() {
+fn translates_histograms_and_summaries() {
     let classic = format!(
         r#"{{"name":"lat","unit":"s","histogram":{{"aggregationTemporality":2,"dataPoints":[{{{POINT},
             "count":"6","sum":2.5,"explicitBounds":[0.1,1],"bucketCounts":["1","2","3"]}}]}}}}"#
@@ -125,7 +128,7 @@ fn histograms_of_both_kinds_and_summaries() {
 }
 
 #[test]
-fn targets_lend_their_labels() {
+fn adds_resource_and_scope_labels() {
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
     let name = attribute("service.name", "shop");
     let id = attribute("service.instance.id", "i-1");
@@ -134,118 +137,133 @@ fn targets_lend_their_labels() {
     let named = [attribute("service.namespace", "eu"), name.clone(), id.clone()].join(",");
     check(&named, &metric, &["up{instance=i-1,job=eu/shop} 60000=1"]);
     check(&zone, &metric, &["up{} 60000=1"]);
-    let told = [name.clone(), id.clone(), zone.clone()].join(",");
+    let resource = [name.clone(), id.clone(), zone.clone()].join(",");
     let info = "target_info{cloud_zone=b,instance=i-1,job=shop} 60000=1";
-    check(&told, &metric, &["up{instance=i-1,job=shop} 60000=1", info]);
-    let knobs = Translation {
+    check(&resource, &metric, &["up{instance=i-1,job=shop} 60000=1", info]);
+    let config = TranslationConfig {
         promote_resource_attributes: vec!["cloud.zone".into()],
         keep_identifying_resource_attributes: true,
         promote_scope_metadata: true,
-        ..Translation::default()
+        ..TranslationConfig::default()
     };
-    let lines: Vec<_> = with(&knobs, &told, &metric).batch.series.iter().map(line).collect();
+    let lines: Vec<_> =
+        translate_with(&config, &resource, &metric).batch.series.iter().map(format_series).collect();
     let scope = "otel_scope_k=v,otel_scope_name=lib,otel_scope_schema_url=url,otel_scope_version=2";
-    let kept = "service_instance_id=i-1,service_name=shop";
+    let identifying_labels = "service_instance_id=i-1,service_name=shop";
     assert_eq!(
         lines,
         [
             format!("up{{cloud_zone=b,instance=i-1,job=shop,{scope}}} 60000=1"),
-            format!("target_info{{cloud_zone=b,instance=i-1,job=shop,{kept}}} 60000=1"),
+            format!("target_info{{cloud_zone=b,instance=i-1,job=shop,{identifying_labels}}} 60000=1"),
         ]
     );
-    let all =
-        Translation { promote_all_resource_attributes: true, strategy: Strategy::NoTranslation, ..knobs };
-    let labels = with(&all, &told, &metric).batch.series[0].labels.clone();
+    let all = TranslationConfig {
+        promote_all_resource_attributes: true,
+        strategy: TranslationStrategy::NoTranslation,
+        ..config
+    };
+    let labels = translate_with(&all, &resource, &metric).batch.series[0].labels.clone();
     assert_eq!((labels.get("cloud.zone"), labels.get("service.name")), (Some("b"), Some("shop")));
 }
 
 #[test]
-fn a_target_is_described_over_the_time_of_its_points() {
-    let told = [attribute("service.name", "shop"), attribute("a", "b")].join(",");
+fn target_info_covers_time_range_of_points() {
+    let resource = [attribute("service.name", "shop"), attribute("a", "b")].join(",");
     let points: Vec<String> = [0, 6]
         .iter()
         .map(|m: &u64| format!(r#"{{"timeUnixNano":"{}","asInt":1}}"#, (m + 10) * MINUTE_NS))
         .collect();
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{}]}}}}"#, points.join(","));
-    let decoded = with(&Translation::default(), &told, &metric);
+    let decoded = translate_with(&TranslationConfig::default(), &resource, &metric);
     let info = decoded.batch.series.iter().find(|series| series.labels.name() == "target_info").unwrap();
     let minutes: Vec<f64> = info.samples.iter().map(|sample| sample.t_ms as f64 / 60_000.0).collect();
     assert_eq!(minutes, [10.0, 12.5, 15.0, 16.0]);
-    let told =
+    let expected =
         MetricMetadata { kind: MetricKind::Gauge, help: "Target metadata".into(), ..Default::default() };
-    assert!(decoded.batch.metadata.contains(&("target_info".to_owned(), told)));
+    assert!(decoded.batch.metadata.contains(&("target_info".to_owned(), expected)));
 }
 
 #[test]
-fn an_attribute_without_a_usable_name_refuses_its_point_and_no_other() {
+fn invalid_attribute_key_rejects_only_its_point() {
     let point = |key: &str| format!(r#"{{{POINT},"asInt":1,"attributes":[{}]}}"#, attribute(key, "x"));
     let metric =
         format!(r#"{{"name":"up","gauge":{{"dataPoints":[{},{}]}}}}"#, point("ようこそ"), point("zone"));
-    let decoded = with(&Translation::default(), "", &metric);
-    assert_eq!(decoded.batch.series.iter().map(line).collect::<Vec<_>>(), ["up{zone=x} 60000=1"]);
+    let decoded = translate_with(&TranslationConfig::default(), "", &metric);
+    assert_eq!(decoded.batch.series.iter().map(format_series).collect::<Vec<_>>(), ["up{zone=x} 60000=1"]);
     assert!(decoded.rejected.samples == 1 && decoded.rejected.reasons[0].contains("ようこそ"));
     // An invalid resource attribute is only omitted from `target_info`.
     let resource =
         [attribute("service.name", "shop"), attribute("ようこそ", "x"), attribute("a", "b")].join(",");
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{}]}}}}"#, point("zone"));
-    let decoded = with(&Translation::default(), &resource, &metric);
-    let lines: Vec<_> = decoded.batch.series.iter().map(line).collect();
+    let decoded = translate_with(&TranslationConfig::default(), &resource, &metric);
+    let lines: Vec<_> = decoded.batch.series.iter().map(format_series).collect();
     assert_eq!(lines, ["up{job=shop,zone=x} 60000=1", "target_info{a=b,job=shop} 60000=1"]);
-    assert!(!decoded.rejected.fails() && decoded.rejected.reasons[0].contains("ようこそ"));
+    assert!(!decoded.rejected.is_failure() && decoded.rejected.reasons[0].contains("ようこそ"));
 }
 
 #[test]
-fn what_the_scope_says_wins_over_the_point() {
+fn scope_labels_override_point_attributes() {
     let attributes = ["otel.scope.name", "otel.scope.k", "otel.scope.version", "job", "zone"];
     let attributes = attributes.map(|key| attribute(key, "own")).join(",");
     let metric = format!(
         r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1,"attributes":[{attributes}]}}]}}}}"#
     );
-    let knobs = Translation { promote_scope_metadata: true, ..Translation::default() };
+    let config = TranslationConfig { promote_scope_metadata: true, ..TranslationConfig::default() };
     let name = attribute("service.name", "shop");
     let bytes = request(&name, &metric);
-    let read = |bytes: &[u8]| both(bytes, &knobs, &mut Allowance::new(1 << 20)).unwrap();
+    let read = |bytes: &[u8]| translate_and_compare(bytes, &config, &mut DecodeBudget::new(1 << 20)).unwrap();
     let scope = "otel_scope_k=v,otel_scope_name=lib,otel_scope_schema_url=url,otel_scope_version=2";
-    assert_eq!(line(&read(&bytes).batch.series[0]), format!("up{{job=shop,{scope},zone=own}} 60000=1"));
+    assert_eq!(
+        format_series(&read(&bytes).batch.series[0]),
+        format!("up{{job=shop,{scope},zone=own}} 60000=1")
+    );
     // A scope without a name adds no labels.
-    let mut built = build::request(&bytes, &mut Allowance::new(1 << 20)).unwrap();
-    if let Some(scope) = &mut built.resource_metrics[0].scope_metrics[0].scope {
+    let mut request = build::request(&bytes, &mut DecodeBudget::new(1 << 20)).unwrap();
+    if let Some(scope) = &mut request.resource_metrics[0].scope_metrics[0].scope {
         scope.name.clear();
     }
-    let own = "otel_scope_k=own,otel_scope_name=own,otel_scope_version=own";
-    let nameless = read(&prost::Message::encode_to_vec(&built));
-    assert_eq!(line(&nameless.batch.series[0]), format!("up{{job=shop,{own},zone=own}} 60000=1"));
+    let point_labels = "otel_scope_k=own,otel_scope_name=own,otel_scope_version=own";
+    let nameless = read(&prost::Message::encode_to_vec(&request));
+    assert_eq!(
+        format_series(&nameless.batch.series[0]),
+        format!("up{{job=shop,{point_labels},zone=own}} 60000=1")
+    );
 }
 
 #[test]
-fn resources_name_their_target() {
+fn derives_job_from_resource_attributes() {
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
     let empty = [attribute("service.namespace", ""), attribute("service.name", "shop")].join(",");
     check(&empty, &metric, &["up{job=/shop} 60000=1"]);
     // `target_info` can get its `job` label from a `job` attribute.
-    let told = [attribute("job", "own"), attribute("a", "b")].join(",");
-    check(&told, &metric, &["up{} 60000=1", "target_info{a=b,job=own} 60000=1"]);
-    let knobs = Translation {
+    let resource = [attribute("job", "own"), attribute("a", "b")].join(",");
+    check(&resource, &metric, &["up{} 60000=1", "target_info{a=b,job=own} 60000=1"]);
+    let config = TranslationConfig {
         promote_all_resource_attributes: true,
         ignore_resource_attributes: vec!["a".into()],
-        ..Translation::default()
+        ..TranslationConfig::default()
     };
-    assert_eq!(line(&with(&knobs, &told, &metric).batch.series[0]), "up{job=own} 60000=1");
+    assert_eq!(
+        format_series(&translate_with(&config, &resource, &metric).batch.series[0]),
+        "up{job=own} 60000=1"
+    );
 }
 
 #[test]
-fn explicit_bounds_may_become_custom_buckets() {
+fn converts_explicit_buckets_to_nhcb() {
     let metric = format!(
         r#"{{"name":"lat","unit":"s","histogram":{{"aggregationTemporality":2,"dataPoints":[{{{POINT},
             "count":"6","sum":2.5,"explicitBounds":[0.1,1,5],"bucketCounts":["0","2","0","4"]}}]}}}}"#
     );
-    let knobs = Translation { convert_histograms_to_nhcb: true, ..Translation::default() };
-    let decoded = with(&knobs, "", &metric);
+    let config = TranslationConfig { convert_histograms_to_nhcb: true, ..TranslationConfig::default() };
+    let decoded = translate_with(&config, "", &metric);
     assert_eq!(
-        decoded.batch.series.iter().map(line).collect::<Vec<_>>(),
+        decoded.batch.series.iter().map(format_series).collect::<Vec<_>>(),
         ["lat_seconds{} 60000@30000=native 6 2.5"]
     );
-    let Value::Histogram(native) = &decoded.batch.series[0].samples[0].value else { panic!("a histogram") };
+    let SampleValue::Histogram(native) = &decoded.batch.series[0].samples[0].value else {
+        panic!("expected a native histogram")
+    };
     assert_eq!(
         (&*native.custom_values, &*native.positive_buckets),
         (&[0.1, 1.0, 5.0][..], &[2.0, 0.0, 4.0][..])
@@ -253,7 +271,7 @@ fn explicit_bounds_may_become_custom_buckets() {
 }
 
 #[test]
-fn exemplars_find_their_bucket() {
+fn attaches_exemplars_to_their_buckets() {
     let exemplar = |value: f64| {
         format!(
             r#"{{"timeUnixNano":"59000000000","asDouble":{value},"traceId":"0102030405060708090a0b0c0d0e0f10",
@@ -268,7 +286,7 @@ fn exemplars_find_their_bucket() {
         exemplar(0.1),
         exemplar(0.5)
     );
-    let decoded = with(&Translation::default(), "", &metric);
+    let decoded = translate_with(&TranslationConfig::default(), "", &metric);
     let found: Vec<(&str, f64)> = decoded
         .batch
         .series
@@ -283,14 +301,14 @@ fn exemplars_find_their_bucket() {
 }
 
 #[test]
-fn exemplars_of_all_kinds_keep_their_point() {
+fn malformed_exemplars_do_not_reject_their_point() {
     let point = |exemplar: &str| {
         format!(
             r#"{{"name":"n","sum":{{"aggregationTemporality":2,"dataPoints":[{{{POINT},"asInt":1,
                 "exemplars":[{exemplar}]}}]}}}}"#
         )
     };
-    let read = |exemplar: &str| with(&Translation::default(), "", &point(exemplar));
+    let read = |exemplar: &str| translate_with(&TranslationConfig::default(), "", &point(exemplar));
     // An exemplar without a timestamp uses that of its data point. Attributes that are too long are dropped.
     let long = format!(
         r#"{{"asInt":3,"spanId":"0102030405060708","filteredAttributes":[{}]}}"#,
@@ -301,21 +319,25 @@ fn exemplars_of_all_kinds_keep_their_point() {
     assert_eq!((exemplar.t_ms, exemplar.value), (60_000, 3.0));
     assert_eq!(exemplar.labels, Labels::from_pairs([("span_id", "0102030405060708")]));
     let decoded = read(r#"{"timeUnixNano":"59000000000"}"#);
-    assert_eq!((decoded.batch.samples(), decoded.rejected.exemplars), (1, 1));
-    assert!(!decoded.rejected.fails());
+    assert_eq!((decoded.batch.sample_count(), decoded.rejected.exemplars), (1, 1));
+    assert!(!decoded.rejected.is_failure());
 }
 
 #[test]
-fn what_cannot_be_translated_is_counted_and_the_rest_kept() {
+fn rejects_invalid_metrics_and_keeps_valid_ones() {
     let good = format!(r#"{{"name":"good","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
     let reject = |metric: &str, points: u64, reason: &str| {
-        let decoded = with(&Translation::default(), "", &format!("{metric},{good}"));
+        let decoded = translate_with(&TranslationConfig::default(), "", &format!("{metric},{good}"));
         assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (1, points), "{reason}");
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
     };
-    let two = format!(r#""dataPoints":[{{{POINT}}},{{{POINT}}}]"#);
-    reject(&format!(r#"{{"name":"","gauge":{{{two}}}}}"#), 2, "no usable name");
-    reject(&format!(r#"{{"name":"s","sum":{{{two}}}}}"#), 2, "neither delta nor cumulative");
+    let two_points = format!(r#""dataPoints":[{{{POINT}}},{{{POINT}}}]"#);
+    reject(
+        &format!(r#"{{"name":"","gauge":{{{two_points}}}}}"#),
+        2,
+        "cannot be converted to a valid metric name",
+    );
+    reject(&format!(r#"{{"name":"s","sum":{{{two_points}}}}}"#), 2, "neither delta nor cumulative");
     let point = |fields: &str| format!(r#""aggregationTemporality":2,"dataPoints":[{{{POINT},{fields}}}]"#);
     let exponential =
         |fields: &str| format!(r#"{{"name":"e","exponentialHistogram":{{{}}}}}"#, point(fields));
@@ -330,18 +352,19 @@ fn what_cannot_be_translated_is_counted_and_the_rest_kept() {
 }
 
 #[test]
-fn metadata_comes_once_for_each_family() {
+fn writes_metadata_once_per_family() {
     let metric = format!(
         r#"{{"name":"hits","description":"Counts hits","unit":"By","sum":{{"isMonotonic":true,
             "aggregationTemporality":2,"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#
     );
-    let decoded = with(&Translation::default(), "", &[metric.clone(), metric].join(","));
-    let told = MetricMetadata { kind: MetricKind::Counter, unit: "bytes".into(), help: "Counts hits".into() };
-    assert_eq!(decoded.batch.metadata, [("hits_bytes_total".to_owned(), told)]);
+    let decoded = translate_with(&TranslationConfig::default(), "", &[metric.clone(), metric].join(","));
+    let expected =
+        MetricMetadata { kind: MetricKind::Counter, unit: "bytes".into(), help: "Counts hits".into() };
+    assert_eq!(decoded.batch.metadata, [("hits_bytes_total".to_owned(), expected)]);
 }
 
 #[test]
-fn long_labels_on_many_buckets_are_bounded() {
+fn long_labels_on_many_buckets_exceed_decode_budget() {
     let bounds = (0..5000).map(|i| i.to_string()).collect::<Vec<_>>().join(",");
     let counts = vec!["1"; 5001].join(",");
     let metric = format!(
@@ -349,8 +372,8 @@ fn long_labels_on_many_buckets_are_bounded() {
             "explicitBounds":[{bounds}],"bucketCounts":[{counts}],"attributes":[{}]}}]}}}}"#,
         attribute("long", &"x".repeat(100_000))
     );
-    let mut allowance = Allowance::new(32 << 20);
-    let result = both(&request("", &metric), &Translation::default(), &mut allowance);
+    let mut budget = DecodeBudget::new(32 << 20);
+    let result = translate_and_compare(&request("", &metric), &TranslationConfig::default(), &mut budget);
     assert!(matches!(result, Err(Error::TooLarge(_))));
 }
 
@@ -370,7 +393,7 @@ fn resources_without_a_service_get_a_derived_instance() {
     let service = [node.clone(), attribute("service.name", "shop")].join(",");
     check(&service, &gauge(""), &["up{job=shop} 60000=1", "target_info{job=shop,k8s_node_name=n1} 60000=1"]);
     let promote_job =
-        Translation { promote_resource_attributes: vec!["job".into()], ..Translation::default() };
-    let decoded = with(&promote_job, &[node, attribute("job", "own")].join(","), &gauge(""));
-    assert_eq!(line(&decoded.batch.series[0]), "up{job=own} 60000=1");
+        TranslationConfig { promote_resource_attributes: vec!["job".into()], ..TranslationConfig::default() };
+    let decoded = translate_with(&promote_job, &[node, attribute("job", "own")].join(","), &gauge(""));
+    assert_eq!(format_series(&decoded.batch.series[0]), "up{job=own} 60000=1");
 }

@@ -2,38 +2,38 @@
 
 use tricord_promql::ast::ExprKind;
 
-use super::{Known, is_count_values};
+use super::{KnownDifference, is_count_values};
 
-pub(super) const SYNTAX: &[Known] = &[
-    Known {
+pub(super) const SYNTAX_DIFFERENCES: &[KnownDifference] = &[
+    KnownDifference {
         name: "an empty query has no position",
         since: "2.48.0",
-        note: "#12152: positions in annotations and errors; that of an empty query is unknown",
-        explains: |asked| {
-            asked.both_refuse(
+        note: "#12152: positions in annotations and errors; an empty query reports an unknown position",
+        explains: |case| {
+            case.both_reject(
                 &["unknown position: parse error: no expression found"],
                 &["1:1: parse error: no expression found"],
             )
         },
     },
-    Known {
+    KnownDifference {
         name: "numbers with underscores",
         since: "2.54.0",
-        note: "#12821: accept underscores in literal numbers; what is no number is found by the lexer",
-        explains: |asked| {
-            asked.both_refuse(
+        note: "#12821: accept underscores in literal numbers; the lexer now detects invalid numbers",
+        explains: |case| {
+            case.both_reject(
                 &["bad number or duration syntax", "error parsing number"],
                 &["bad number or duration syntax", "error parsing number", "unexpected number"],
             )
         },
     },
-    Known {
+    KnownDifference {
         name: "numbers and durations are interchangeable",
         since: "2.54.0",
         note: "#9138: float literal numbers and durations are now interchangeable",
-        explains: |asked| {
-            asked.is_read_further()
-                && asked.they_refuse(&[
+        explains: |case| {
+            case.tricord_parses_further()
+                && case.prometheus_rejects(&[
                     "unexpected duration",
                     "unexpected number",
                     "missing unit character in duration",
@@ -42,13 +42,13 @@ pub(super) const SYNTAX: &[Known] = &[
                 ])
         },
     },
-    Known {
+    KnownDifference {
         name: "durations are expressions",
         since: "3.4.0",
         note: "#16249: allow arithmetic operations in durations; on by default since 3.14.0 (#19033)",
-        explains: |asked| {
-            asked.is_read_further()
-                && asked.they_refuse(&[
+        explains: |case| {
+            case.tricord_parses_further()
+                && case.prometheus_rejects(&[
                     "expected duration",
                     "bad duration syntax",
                     "not a valid duration string",
@@ -57,71 +57,72 @@ pub(super) const SYNTAX: &[Known] = &[
                 ])
         },
     },
-    Known {
+    KnownDifference {
         name: "operators that trim native histograms",
         since: "3.11.0",
         note: "commit e8bfcfcf1a: implement </ and >/ operators for trimming native histograms",
-        explains: |asked| {
-            let trims = ["</", ">/"].iter().any(|op| asked.query.contains(op));
-            trims && asked.they_refuse(&["<op:<>", "<op:>>", "<op:/>"])
+        explains: |case| {
+            let has_trim_operator = ["</", ">/"].iter().any(|op| case.query.contains(op));
+            has_trim_operator && case.prometheus_rejects(&["<op:<>", "<op:>>", "<op:/>"])
         },
     },
-    Known {
-        name: "what follows a duration in brackets",
+    KnownDifference {
+        name: "tokens after a duration in brackets",
         since: "3.6.0",
-        note: "#16777: with step(), min() and max() of durations, only a colon is taken for a colon",
-        explains: |asked| asked.both_refuse(&["expected ':'"], &["unexpected colon"]),
+        note: "#16777: with step(), min() and max() of durations, the lexer requires a colon after the range",
+        explains: |case| case.both_reject(&["expected ':'"], &["unexpected colon"]),
     },
-    Known {
+    KnownDifference {
         name: "strings in parentheses",
         since: "3.7.0",
-        note: "#16896: constant expressions are not wrapped as invariant, which a string in parentheses did not survive",
-        explains: |asked| {
-            asked.they_refuse(&["unexpected result in StepInvariantExpr evaluation"])
-                && asked.ends_with(|kind| matches!(kind, ExprKind::String(_)))
+        note: "#16896: constant expressions are no longer wrapped as step invariant, which failed for a \
+             string in parentheses",
+        explains: |case| {
+            case.prometheus_rejects(&["unexpected result in StepInvariantExpr evaluation"])
+                && case.has_root(|kind| matches!(kind, ExprKind::String(_)))
         },
     },
-    Known {
-        name: "@ is printed by its sign",
+    KnownDifference {
+        name: "errors print the @ token as its symbol",
         since: "3.8.0",
         note: "commit 8d4876f944: add string representation for AT token",
-        explains: |asked| asked.both_refuse(&["<op:@>"], &["<Item 57385>"]),
+        explains: |case| case.both_reject(&["<op:@>"], &["<Item 57385>"]),
     },
-    Known {
-        name: "names in quotes",
+    KnownDifference {
+        name: "quoted names",
         since: "3.0.0",
         note: "UTF-8 support: metric and label names may be quoted",
-        explains: |asked| {
+        explains: |case| {
             // An unquoted name with a colon is now accepted too.
-            asked.they_refuse(&["unexpected string", "unexpected metric identifier"])
-                && asked.they_refuse(&["in label matching", "in grouping opts"])
+            case.prometheus_rejects(&["unexpected string", "unexpected metric identifier"])
+                && case.prometheus_rejects(&["in label matching", "in grouping opts"])
         },
     },
-    Known {
+    KnownDifference {
         name: "start(), end(), step() and range() are functions",
         since: "3.12.0",
         note: "#17877: add start(), end(), range(), and step() experimental functions",
-        explains: |asked| {
-            let lower: String =
-                asked.query.to_ascii_lowercase().chars().filter(|c| !c.is_ascii_whitespace()).collect();
-            asked.is_read_further()
-                && asked.they_refuse(&["unexpected \"(\"", "unknown function with name"])
-                && ["start(", "end(", "step(", "range("].iter().any(|call| lower.contains(call))
+        explains: |case| {
+            let normalized: String =
+                case.query.to_ascii_lowercase().chars().filter(|c| !c.is_ascii_whitespace()).collect();
+            case.tricord_parses_further()
+                && case.prometheus_rejects(&["unexpected \"(\"", "unknown function with name"])
+                && ["start(", "end(", "step(", "range("].iter().any(|call| normalized.contains(call))
         },
     },
-    Known {
-        name: "patterns in errors",
+    KnownDifference {
+        name: "regular expressions in errors",
         since: "2.52.0",
         note: "#13461: patterns are parsed before they are anchored, so errors show them without the anchors",
-        explains: |asked| asked.both_refuse(&["error parsing regexp"], &["error parsing regexp"]),
+        explains: |case| case.both_reject(&["error parsing regexp"], &["error parsing regexp"]),
     },
-    Known {
+    KnownDifference {
         name: "any label name in label_replace and count_values",
         since: "3.3.0",
         note: "#15974: allow UTF-8 labels in label_replace(); 3.0.0: UTF-8 support, so in count_values",
-        explains: |asked| {
-            asked.they_refuse(&["invalid destination label name", "invalid source label name"])
-                || asked.any(is_count_values) && asked.they_refuse(&["invalid label name"])
+        explains: |case| {
+            case.prometheus_rejects(&["invalid destination label name", "invalid source label name"])
+                || case.has_node(is_count_values) && case.prometheus_rejects(&["invalid label name"])
         },
     },
 ];

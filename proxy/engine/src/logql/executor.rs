@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
-use tricord_logql::metric::{Part, Value, evaluate, parts};
+use tricord_logql::metric::{MetricValue, PushedAggregation, evaluate, pushed_aggregations};
 use tricord_model::{Labels, Matcher};
 use tricord_series::StepGrid;
 
@@ -19,9 +19,9 @@ use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
 use crate::merge::{lists, logql as merge};
 use crate::plan::logql::explain::LogRead;
 use crate::plan::logql::{self as plan, LogRange};
-use crate::plan::tree::Step;
-use crate::resources::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_BYTES};
-use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, missing_text};
+use crate::plan::tree::PlanStep;
+use crate::resources::{LINE_BYTES, MAX_INLINE_MERGE_BYTES, QueryResources, SERIES_BYTES};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, ShardSelection, describe_missing};
 use crate::session::QuerySession;
 
 /// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is
@@ -54,20 +54,24 @@ impl<'a> LogQueryExecutor<'a> {
         })
     }
 
-    async fn gather(&self, spread: ReplicaSelection, body: FragmentBody) -> Result<GatheredPartials, Error> {
-        let scattered = self.session.run(Shards::All, spread, body).await?;
-        self.session.hold(scattered.held);
+    async fn gather(
+        &self,
+        selection: ReplicaSelection,
+        body: FragmentBody,
+    ) -> Result<GatheredPartials, Error> {
+        let scattered = self.session.run(ShardSelection::All, selection, body).await?;
+        self.session.hold(scattered.resources);
         self.missing.lock().extend(self.session.context.check_missing(scattered.missing)?);
         let bytes: u64 = scattered.calls.iter().map(|call| call.bytes).sum();
-        let is_heavy = bytes > LIGHT_PARTIAL_BYTES;
+        let is_heavy = bytes > MAX_INLINE_MERGE_BYTES;
         Ok(GatheredPartials { partials: scattered.partials, calls: scattered.calls, is_heavy })
     }
 
     /// Records the calls of each subplan, for `explain`.
-    fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut GatheredPartials>) {
+    fn record_calls<'g>(&self, subplans: impl IntoIterator<Item = &'g mut GatheredPartials>) {
         let mut recorder = self.recorder.lock();
-        for (id, part) in parts.into_iter().enumerate() {
-            recorder.add(id, std::mem::take(&mut part.calls));
+        for (id, subplan) in subplans.into_iter().enumerate() {
+            recorder.add(id, std::mem::take(&mut subplan.calls));
         }
     }
 
@@ -77,126 +81,144 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the first lines of a query, up to its limit and in its direction.
-    pub async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
+    pub async fn query_lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
         let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
-        self.note([&mut gathered]);
+        self.record_calls([&mut gathered]);
         let GatheredPartials { partials, is_heavy, .. } = gathered;
         let merged =
-            tricord_runtime::blocking_when(is_heavy, move || merge::lines(partials, limit, forward)).await?;
-        self.session.resize(lines_bytes(&merged))?;
+            tricord_runtime::blocking_when(is_heavy, move || merge::merge_lines(partials, limit, forward))
+                .await?;
+        self.session.resize(estimate_lines_bytes(&merged))?;
         Ok(merged)
     }
 
     /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any
     /// number of lines between two results, so lines are fetched in pages. Each page starts at the first
     /// timestamp that the next result can have.
-    pub async fn spaced_lines(&self, mut query: LogLinesQuery, interval_ns: i64) -> Result<LogLines, Error> {
+    pub async fn query_lines_at_interval(
+        &self,
+        mut query: LogLinesQuery,
+        interval_ns: i64,
+    ) -> Result<LogLines, Error> {
         if interval_ns == 0 {
-            return self.lines(query).await;
+            return self.query_lines(query).await;
         }
         let limit = query.limit as usize;
-        let mut spaced = merge::IntervalSampler::new(interval_ns);
-        while query.start_ns < query.end_ns && spaced.len() < limit {
-            let page = self.lines(query.clone()).await?;
+        let mut sampler = merge::IntervalSampler::new(interval_ns);
+        while query.start_ns < query.end_ns && sampler.len() < limit {
+            let page = self.query_lines(query.clone()).await?;
             let is_last = page.lines.len() < query.limit as usize;
-            let taken = spaced.take(page);
-            let Some(last_ns) = spaced.last_ns().filter(|_| !is_last) else { break };
+            let added = sampler.add(page);
+            let Some(last_ns) = sampler.last_ns().filter(|_| !is_last) else { break };
             match query.forward {
                 true => query.start_ns = last_ns.saturating_add(interval_ns),
                 false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
             }
             // If lines are dense, only the first line of a page is kept, so size the next page by the yield
             // of this page.
-            query.limit = (taken * 2).min(limit - spaced.len().min(limit)).max(1) as u32;
+            query.limit = (added * 2).min(limit - sampler.len().min(limit)).max(1) as u32;
         }
-        let lines = spaced.first(limit);
-        self.session.resize(lines_bytes(&lines))?;
+        let lines = sampler.into_lines(limit);
+        self.session.resize(estimate_lines_bytes(&lines))?;
         Ok(lines)
     }
 
     /// Evaluates a metric query. Call [`LogQueryExecutor::reserve_for_result`] with the final value.
-    pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<Value, Error> {
-        let parts = parts(&expr);
-        self.evaluate_parts(expr, parts, steps).await
+    pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<MetricValue, Error> {
+        let parts = pushed_aggregations(&expr);
+        self.evaluate_subplans(expr, parts, steps).await
     }
 
     /// Evaluates `expr` with `parts` in place of the subplans that would be derived from it.
-    pub(super) async fn evaluate_parts(
+    pub(super) async fn evaluate_subplans(
         &self,
         expr: MetricExpr,
-        parts: Vec<Part>,
+        parts: Vec<PushedAggregation>,
         steps: StepGrid,
-    ) -> Result<Value, Error> {
-        let fragments = parts.into_iter().map(|part| FragmentBody::LogSeries(plan::series(part, steps)));
-        let asking = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
-        let mut gathered = try_join_all(asking).await?;
-        self.note(&mut gathered);
-        let missing = self.missing();
+    ) -> Result<MetricValue, Error> {
+        let fragments =
+            parts.into_iter().map(|part| FragmentBody::LogSeries(plan::build_series_query(part, steps)));
+        let requests = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
+        let mut gathered = try_join_all(requests).await?;
+        self.record_calls(&mut gathered);
+        let missing = self.missing_shards();
         if !missing.is_empty() && plan::uses_absent(&expr) {
-            let text = format!("absence cannot be told: {}", missing_text(&missing));
-            return Err(Error::Unavailable(text));
+            let message = format!("cannot evaluate absent_over_time() on a {}", describe_missing(&missing));
+            return Err(Error::Unavailable(message));
         }
         let is_heavy = gathered.iter().any(|part| part.is_heavy);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
-            let parts = gathered.into_iter().map(|part| merge::series(part.partials));
+            let parts = gathered.into_iter().map(|part| merge::merge_series(part.partials));
             let parts = parts.collect::<Result<_, _>>()?;
             evaluate(&expr, steps, parts).map_err(Error::from)
         });
-        let left = self.session.context.deadline.saturating_duration_since(Instant::now());
-        tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?
+        let remaining = self.session.context.deadline.saturating_duration_since(Instant::now());
+        tokio::time::timeout(remaining, evaluating).await.map_err(|_| timed_out())?
     }
 
     /// Releases the memory reserved for the partials, and reserves only enough for `value`.
-    pub fn settle(&self, value: &Value) -> Result<(), Error> {
-        self.session.resize(value_bytes(value))
+    pub fn reserve_for_result(&self, value: &MetricValue) -> Result<(), Error> {
+        self.session.resize(estimate_value_bytes(value))
     }
 
     /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name`
     /// is `None`.
-    pub async fn labels(
+    pub async fn query_labels(
         &self,
         matchers: Vec<Vec<Matcher>>,
         range: LogRange,
         name: Option<String>,
     ) -> Result<Vec<String>, Error> {
-        let query = plan::streams(matchers, range, name.map_or(StreamDetail::Names, StreamDetail::Values));
-        Ok(self.streams(query, |partials| lists::names(partials, 0)).await?.items)
+        let query = plan::build_streams_query(
+            matchers,
+            range,
+            name.map_or(StreamDetail::Names, StreamDetail::Values),
+        );
+        Ok(self.query_streams(query, |partials| lists::merge_names(partials, 0)).await?.items)
     }
 
     /// Returns the sorted label sets of the matching streams.
-    pub async fn label_sets(
+    pub async fn query_label_sets(
         &self,
         matchers: Vec<Vec<Matcher>>,
         range: LogRange,
     ) -> Result<Vec<Labels>, Error> {
-        let query = plan::streams(matchers, range, StreamDetail::Labels);
-        Ok(self.streams(query, |partials| lists::series(partials, 0)).await?.items)
+        let query = plan::build_streams_query(matchers, range, StreamDetail::Labels);
+        Ok(self.query_streams(query, |partials| lists::merge_series(partials, 0)).await?.items)
     }
 
     /// Returns the matching streams with their total lines and bytes.
-    pub async fn totals(&self, matchers: Vec<Vec<Matcher>>, range: LogRange) -> Result<LogTotals, Error> {
-        self.streams(plan::streams(matchers, range, StreamDetail::Totals), merge::totals).await
+    pub async fn query_totals(
+        &self,
+        matchers: Vec<Vec<Matcher>>,
+        range: LogRange,
+    ) -> Result<LogTotals, Error> {
+        self.query_streams(
+            plan::build_streams_query(matchers, range, StreamDetail::Totals),
+            merge::merge_totals,
+        )
+        .await
     }
 
     /// Adds to each read of a plan the totals of the streams that it selects.
-    pub async fn estimate(&self, tree: &mut Step<LogRead>) -> Result<(), Error> {
+    pub async fn estimate_reads(&self, tree: &mut PlanStep<LogRead>) -> Result<(), Error> {
         let mut reads: Vec<&mut LogRead> = Vec::new();
         tree.reads_mut(&mut |read| reads.push(read));
         let estimates = reads.into_iter().map(|read| async move {
             let range = LogRange { start_ns: read.start_ns, end_ns: read.end_ns };
-            read.estimated = Some(self.totals(vec![read.matchers.clone()], range).await?.into());
+            read.estimated = Some(self.query_totals(vec![read.matchers.clone()], range).await?.into());
             Ok(())
         });
         try_join_all(estimates).await.map(drop)
     }
 
     pub(super) fn is_multi_tenant(&self) -> bool {
-        self.session.context.tenants.are_several()
+        self.session.context.tenants.is_multi_tenant()
     }
 
     /// Fetches stream summaries and merges them with `merge`, which must match the detail of `query`.
-    pub(super) async fn streams<T: Send + 'static>(
+    pub(super) async fn query_streams<T: Send + 'static>(
         &self,
         query: LogStreamsQuery,
         merge: impl FnOnce(Vec<Partial>) -> Result<T, Error> + Send + 'static,
@@ -207,33 +229,33 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the missing shards, ascending.
-    fn missing(&self) -> Vec<MissingShard> {
+    fn missing_shards(&self) -> Vec<MissingShard> {
         self.missing.lock().iter().copied().collect()
     }
 
     /// Returns the warning about missing shards, if there are any.
     pub fn warning(&self) -> Option<String> {
-        let missing = self.missing();
-        (!missing.is_empty()).then(|| missing_text(&missing))
+        let missing = self.missing_shards();
+        (!missing.is_empty()).then(|| describe_missing(&missing))
     }
 
     /// Returns the missing shards, and the resources to keep until the result has been sent.
     pub fn finish(self) -> (Vec<MissingShard>, QueryResources) {
-        (self.missing(), self.session.into_resources())
+        (self.missing_shards(), self.session.into_resources())
     }
 }
 
 /// Estimates the memory size of `lines`, in bytes.
-fn lines_bytes(lines: &LogLines) -> u64 {
-    let text: usize = lines.lines.iter().map(|line| line.text.len()).sum();
-    text as u64 + lines.lines.len() as u64 * LINE_BYTES + lines.labels.len() as u64 * SERIES_BYTES
+fn estimate_lines_bytes(lines: &LogLines) -> u64 {
+    let text_bytes: usize = lines.lines.iter().map(|line| line.text.len()).sum();
+    text_bytes as u64 + lines.lines.len() as u64 * LINE_BYTES + lines.labels.len() as u64 * SERIES_BYTES
 }
 
 /// Estimates the memory size of a metric query's value, in bytes.
-fn value_bytes(value: &Value) -> u64 {
+fn estimate_value_bytes(value: &MetricValue) -> u64 {
     match value {
-        Value::Scalar(_) => 0,
-        Value::Series(series) => {
+        MetricValue::Scalar(_) => 0,
+        MetricValue::Series(series) => {
             series.iter().map(|series| SERIES_BYTES + series.points.len() as u64 * 16).sum()
         }
     }

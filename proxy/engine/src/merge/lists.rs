@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tricord_fragment::{Cardinality, Estimate, Partial, PartialBody};
-use tricord_model::{Exemplar, Labels, MetricMetadata, Points};
+use tricord_fragment::{CardinalityStats, CostEstimate, Partial, PartialBody};
+use tricord_model::{Exemplar, Labels, MetricMetadata, SeriesPoints};
 
 use crate::error::Error;
 
@@ -16,76 +16,82 @@ pub struct LimitedList<T> {
     pub truncated: bool,
 }
 
-pub(super) fn mismatch(expected: &str) -> Error {
-    Error::Internal(format!("a data node answered with something other than {expected}"))
+pub(super) fn unexpected_partial(expected: &str) -> Error {
+    Error::Internal(format!("data node returned an unexpected kind of partial; expected {expected}"))
 }
 
 /// Returns the first `limit` items, or all items if `limit` is 0.
-fn cut<T>(items: impl ExactSizeIterator<Item = T>, limit: u64, already: bool) -> LimitedList<Vec<T>> {
-    let all = items.len();
-    let keep = if limit == 0 { all } else { all.min(usize::try_from(limit).unwrap_or(usize::MAX)) };
-    LimitedList { items: items.take(keep).collect(), truncated: already || keep < all }
+fn apply_limit<T>(
+    items: impl ExactSizeIterator<Item = T>,
+    limit: u64,
+    already_truncated: bool,
+) -> LimitedList<Vec<T>> {
+    let total = items.len();
+    let count = if limit == 0 { total } else { total.min(usize::try_from(limit).unwrap_or(usize::MAX)) };
+    LimitedList { items: items.take(count).collect(), truncated: already_truncated || count < total }
 }
 
 /// Returns the sorted, deduplicated union of the names, truncated to `limit` (0 for unlimited).
 ///
 /// # Errors
 /// [`Error::Internal`] if a partial has an unexpected kind.
-pub fn names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<String>>, Error> {
-    let (mut all, mut truncated) = (Vec::new(), false);
+pub fn merge_names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<String>>, Error> {
+    let (mut lists, mut truncated) = (Vec::new(), false);
     for partial in partials {
-        let PartialBody::Names(names) = partial.body else { return Err(mismatch("names")) };
+        let PartialBody::Names(names) = partial.body else { return Err(unexpected_partial("names")) };
         truncated |= partial.truncated;
-        all.push(names);
+        lists.push(names);
     }
-    Ok(cut(united(all).into_iter(), limit, truncated))
+    Ok(apply_limit(sorted_union(lists).into_iter(), limit, truncated))
 }
 
 /// Returns the sorted, deduplicated union of the label sets, truncated to `limit` (0 for unlimited).
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labels>>, Error> {
-    let (mut all, mut truncated) = (Vec::new(), false);
+pub fn merge_series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labels>>, Error> {
+    let (mut lists, mut truncated) = (Vec::new(), false);
     for partial in partials {
-        let PartialBody::Series(series) = partial.body else { return Err(mismatch("series")) };
+        let PartialBody::Series(series) = partial.body else { return Err(unexpected_partial("series")) };
         truncated |= partial.truncated;
-        all.push(series);
+        lists.push(series);
     }
-    Ok(cut(united(all).into_iter(), limit, truncated))
+    Ok(apply_limit(sorted_union(lists).into_iter(), limit, truncated))
 }
 
 /// Combines `lists` into one sorted list without duplicates.
-fn united<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
+fn sorted_union<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
     let mut lists = lists.into_iter();
-    let mut all = lists.next().unwrap_or_default();
-    lists.for_each(|more| all.extend(more));
+    let mut merged = lists.next().unwrap_or_default();
+    lists.for_each(|list| merged.extend(list));
     // The lists are usually sorted already, so the stable sort only has to merge runs.
-    if !all.is_sorted_by(|a, b| a < b) {
-        all.sort();
-        all.dedup();
+    if !merged.is_sorted_by(|a, b| a < b) {
+        merged.sort();
+        merged.dedup();
     }
-    all
+    merged
 }
 
 /// Returns the exemplars grouped by series, and sorted by time within each series.
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn exemplars(partials: Vec<Partial>) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
-    let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
+pub fn merge_exemplars(partials: Vec<Partial>) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
+    let mut merged: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
     for partial in partials {
-        let PartialBody::Exemplars(series) = partial.body else { return Err(mismatch("exemplars")) };
+        let PartialBody::Exemplars(series) = partial.body else {
+            return Err(unexpected_partial("exemplars"));
+        };
         for (labels, exemplars) in series {
-            all.entry(labels).or_default().extend(exemplars);
+            merged.entry(labels).or_default().extend(exemplars);
         }
     }
-    for exemplars in all.values_mut() {
+    for exemplars in merged.values_mut() {
         exemplars
             .sort_by(|a, b| (a.t_ms, &a.labels).cmp(&(b.t_ms, &b.labels)).then(a.value.total_cmp(&b.value)));
         exemplars.dedup();
     }
-    Ok(all.into_iter().collect())
+    Ok(merged.into_iter().collect())
 }
 
 /// Returns the distinct metadata entries of each metric family, in a deterministic order. Returns at most
@@ -93,22 +99,22 @@ pub fn exemplars(partials: Vec<Partial>) -> Result<Vec<(Labels, Vec<Exemplar>)>,
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn metadata(
+pub fn merge_metadata(
     partials: Vec<Partial>,
     limit: u64,
     per_family: u64,
 ) -> Result<Vec<(String, Vec<MetricMetadata>)>, Error> {
-    let mut all: BTreeMap<String, BTreeMap<(u8, String, String), MetricMetadata>> = BTreeMap::new();
+    let mut merged: BTreeMap<String, BTreeMap<(u8, String, String), MetricMetadata>> = BTreeMap::new();
     for partial in partials {
-        let PartialBody::Metadata(list) = partial.body else { return Err(mismatch("metadata")) };
+        let PartialBody::Metadata(list) = partial.body else { return Err(unexpected_partial("metadata")) };
         for (family, entry) in list {
             let key = (entry.kind as u8, entry.help.clone(), entry.unit.clone());
-            all.entry(family).or_default().insert(key, entry);
+            merged.entry(family).or_default().insert(key, entry);
         }
     }
-    let families = cut(all.into_iter(), limit, false).items;
-    let kept = |entries: BTreeMap<_, _>| cut(entries.into_values(), per_family, false).items;
-    Ok(families.into_iter().map(|(family, entries)| (family, kept(entries))).collect())
+    let families = apply_limit(merged.into_iter(), limit, false).items;
+    let limit_entries = |entries: BTreeMap<_, _>| apply_limit(entries.into_values(), per_family, false).items;
+    Ok(families.into_iter().map(|(family, entries)| (family, limit_entries(entries))).collect())
 }
 
 /// Returns the raw samples of each series, sorted by labels. A series is normally stored on one shard. If two
@@ -117,24 +123,24 @@ pub fn metadata(
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn raw(partials: Vec<Partial>) -> Result<Vec<(Labels, Points)>, Error> {
-    let mut all: BTreeMap<Labels, Points> = BTreeMap::new();
+pub fn merge_raw_samples(partials: Vec<Partial>) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
+    let mut merged: BTreeMap<Labels, SeriesPoints> = BTreeMap::new();
     for partial in partials {
-        let PartialBody::Raw(series) = partial.body else { return Err(mismatch("raw samples")) };
+        let PartialBody::Raw(series) = partial.body else { return Err(unexpected_partial("raw samples")) };
         for (labels, points) in series {
-            match all.entry(labels) {
-                std::collections::btree_map::Entry::Vacant(place) => drop(place.insert(points)),
-                std::collections::btree_map::Entry::Occupied(mut known) => {
-                    let merged = join(known.get(), &points);
-                    known.insert(merged);
+            match merged.entry(labels) {
+                std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(points)),
+                std::collections::btree_map::Entry::Occupied(mut entry) => {
+                    let joined = join_samples(entry.get(), &points);
+                    entry.insert(joined);
                 }
             }
         }
     }
-    Ok(all.into_iter().collect())
+    Ok(merged.into_iter().collect())
 }
 
-fn join(left: &Points, right: &Points) -> Points {
+fn join_samples(left: &SeriesPoints, right: &SeriesPoints) -> SeriesPoints {
     let mut samples: Vec<_> = left.iter().chain(right.iter()).collect();
     samples.sort_by_key(|sample| sample.t_ms);
     samples.dedup_by_key(|sample| sample.t_ms);
@@ -145,10 +151,12 @@ fn join(left: &Points, right: &Points) -> Points {
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn estimate(partials: Vec<Partial>) -> Result<Estimate, Error> {
-    let mut sum = Estimate::default();
+pub fn merge_estimates(partials: Vec<Partial>) -> Result<CostEstimate, Error> {
+    let mut sum = CostEstimate::default();
     for partial in partials {
-        let PartialBody::Estimate(estimate) = partial.body else { return Err(mismatch("an estimate")) };
+        let PartialBody::Estimate(estimate) = partial.body else {
+            return Err(unexpected_partial("an estimate"));
+        };
         sum.add(&estimate);
     }
     Ok(sum)
@@ -158,10 +166,12 @@ pub fn estimate(partials: Vec<Partial>) -> Result<Estimate, Error> {
 ///
 /// # Errors
 /// Same as [`merge_names`].
-pub fn cardinality(partials: Vec<Partial>, top: usize) -> Result<Cardinality, Error> {
-    let mut sum = Cardinality { min_ms: i64::MAX, max_ms: i64::MIN, ..Cardinality::default() };
+pub fn merge_cardinality(partials: Vec<Partial>, top: usize) -> Result<CardinalityStats, Error> {
+    let mut sum = CardinalityStats { min_ms: i64::MAX, max_ms: i64::MIN, ..CardinalityStats::default() };
     for partial in partials {
-        let PartialBody::Cardinality(counts) = partial.body else { return Err(mismatch("cardinality")) };
+        let PartialBody::Cardinality(counts) = partial.body else {
+            return Err(unexpected_partial("cardinality"));
+        };
         sum.series += counts.series;
         sum.label_pairs += counts.label_pairs;
         if counts.series > 0 {
@@ -174,12 +184,12 @@ pub fn cardinality(partials: Vec<Partial>, top: usize) -> Result<Cardinality, Er
         sum.by_pair.extend(counts.by_pair);
     }
     for list in [&mut sum.by_metric, &mut sum.values_by_label, &mut sum.bytes_by_label, &mut sum.by_pair] {
-        *list = greatest(std::mem::take(list), top);
+        *list = top_by_count(std::mem::take(list), top);
     }
     Ok(sum)
 }
 
-fn greatest(list: Vec<(String, u64)>, top: usize) -> Vec<(String, u64)> {
+fn top_by_count(list: Vec<(String, u64)>, top: usize) -> Vec<(String, u64)> {
     let mut sums: BTreeMap<String, u64> = BTreeMap::new();
     for (name, count) in list {
         *sums.entry(name).or_default() += count;
@@ -197,45 +207,51 @@ mod tests {
 
     use super::*;
 
-    fn partial(names: &[&str], truncated: bool) -> Partial {
+    fn names_partial(names: &[&str], truncated: bool) -> Partial {
         let body = PartialBody::Names(names.iter().map(|name| (*name).to_owned()).collect());
-        Partial { truncated, ..Partial::of(body) }
+        Partial { truncated, ..Partial::new(body) }
     }
 
     #[test]
-    fn names_are_united_and_a_cut_is_told() {
-        let united = names(vec![partial(&["b", "c"], false), partial(&["a", "b"], false)], 0).unwrap();
-        assert_eq!(united, LimitedList { items: vec!["a".into(), "b".into(), "c".into()], truncated: false });
-        assert!(names(vec![partial(&["a", "b"], false)], 1).unwrap().truncated);
-        assert!(names(vec![partial(&["a"], true)], 1).unwrap().truncated);
-        assert!(series(vec![partial(&["a"], false)], 0).is_err());
+    fn merges_names_and_reports_truncation() {
+        let union =
+            merge_names(vec![names_partial(&["b", "c"], false), names_partial(&["a", "b"], false)], 0)
+                .unwrap();
+        assert_eq!(union, LimitedList { items: vec!["a".into(), "b".into(), "c".into()], truncated: false });
+        assert!(merge_names(vec![names_partial(&["a", "b"], false)], 1).unwrap().truncated);
+        assert!(merge_names(vec![names_partial(&["a"], true)], 1).unwrap().truncated);
+        assert!(merge_series(vec![names_partial(&["a"], false)], 0).is_err());
     }
 
     #[test]
-    fn counts_add_up_by_name() {
-        let of = |list: &[(&str, u64)]| {
+    fn sums_counts_by_name() {
+        let counts_partial = |list: &[(&str, u64)]| {
             let by_metric = list.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
-            Partial::of(PartialBody::Cardinality(Cardinality {
+            Partial::new(PartialBody::Cardinality(CardinalityStats {
                 series: 1,
                 by_metric,
-                ..Cardinality::default()
+                ..CardinalityStats::default()
             }))
         };
-        let sum = cardinality(vec![of(&[("a", 2), ("b", 1)]), of(&[("b", 3), ("c", 1)])], 2).unwrap();
+        let sum = merge_cardinality(
+            vec![counts_partial(&[("a", 2), ("b", 1)]), counts_partial(&[("b", 3), ("c", 1)])],
+            2,
+        )
+        .unwrap();
         assert_eq!(sum.by_metric, [("b".to_owned(), 4), ("a".to_owned(), 2)]);
         assert_eq!(sum.series, 2);
     }
 
     proptest! {
         #[test]
-        fn the_order_of_partials_does_not_matter(
+        fn result_is_independent_of_partial_order(
             lists in proptest::collection::vec(proptest::collection::vec("[a-d]{1,2}", 0..6), 0..5),
             limit in 0u64..6,
         ) {
-            let partials: Vec<_> = lists.iter().map(|list| Partial::of(PartialBody::Names(list.clone()))).collect();
+            let partials: Vec<_> = lists.iter().map(|list| Partial::new(PartialBody::Names(list.clone()))).collect();
             let mut reversed = partials.clone();
             reversed.reverse();
-            prop_assert_eq!(names(partials, limit).unwrap(), names(reversed, limit).unwrap());
+            prop_assert_eq!(merge_names(partials, limit).unwrap(), merge_names(reversed, limit).unwrap());
         }
     }
 }

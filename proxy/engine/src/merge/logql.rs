@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use tricord_fragment::log::{LogLines, LogStreamSummary, LogTotals};
 use tricord_fragment::{Partial, PartialBody};
-use tricord_logql::metric::{Folded, Series};
+use tricord_logql::metric::{MetricSeries, PartialSeries};
 use tricord_model::Labels;
 
-use super::lists::mismatch;
+use super::lists::unexpected_partial;
 use crate::error::Error;
 
 /// Returns the first `limit` lines of all shards, ordered by time, stream and arrival. The order is reversed
@@ -16,35 +16,35 @@ use crate::error::Error;
 ///
 /// # Errors
 /// [`Error::Internal`] if a partial has an unexpected kind.
-pub fn lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogLines, Error> {
-    let mut all = LogLines::default();
+pub fn merge_lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogLines, Error> {
+    let mut merged = LogLines::default();
     for partial in partials {
-        let PartialBody::LogLines(lines) = partial.body else { return Err(mismatch("lines")) };
-        all.append(lines);
+        let PartialBody::LogLines(lines) = partial.body else { return Err(unexpected_partial("log lines")) };
+        merged.append(lines);
     }
-    all.keep_first(limit, forward);
-    Ok(all)
+    merged.sort_and_truncate(limit, forward);
+    Ok(merged)
 }
 
 /// Collects lines so that consecutive lines are at least an interval apart.
 #[derive(Debug)]
 pub struct IntervalSampler {
     interval_ns: i64,
-    kept: LogLines,
+    sampled: LogLines,
 }
 
 impl IntervalSampler {
     /// Creates an empty sampler.
     #[must_use]
     pub fn new(interval_ns: i64) -> Self {
-        Self { interval_ns, kept: LogLines::default() }
+        Self { interval_ns, sampled: LogLines::default() }
     }
 
     /// Keeps each line of `page` that is at least the interval away from the last kept line. Returns the
     /// number of lines added.
-    pub fn take(&mut self, mut more: LogLines) -> usize {
+    pub fn add(&mut self, mut page: LogLines) -> usize {
         let mut last = self.last_ns();
-        more.lines.retain(|line| {
+        page.lines.retain(|line| {
             let is_apart =
                 last.is_none_or(|last| line.time_ns.abs_diff(last) >= self.interval_ns.unsigned_abs());
             if is_apart {
@@ -52,34 +52,34 @@ impl IntervalSampler {
             }
             is_apart
         });
-        let count = more.lines.len();
-        self.kept.append(more);
+        let count = page.lines.len();
+        self.sampled.append(page);
         count
     }
 
     /// Returns the timestamp of the last kept line.
     #[must_use]
     pub fn last_ns(&self) -> Option<i64> {
-        self.kept.lines.last().map(|line| line.time_ns)
+        self.sampled.lines.last().map(|line| line.time_ns)
     }
 
     /// Returns the number of kept lines.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.kept.lines.len()
+        self.sampled.lines.len()
     }
 
     /// Returns whether no line has been kept.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.kept.lines.is_empty()
+        self.sampled.lines.is_empty()
     }
 
     /// Returns the first `limit` kept lines.
     #[must_use]
-    pub fn first(mut self, limit: usize) -> LogLines {
-        self.kept.lines.truncate(limit);
-        self.kept
+    pub fn into_lines(mut self, limit: usize) -> LogLines {
+        self.sampled.lines.truncate(limit);
+        self.sampled
     }
 }
 
@@ -87,62 +87,68 @@ impl IntervalSampler {
 ///
 /// # Errors
 /// Same as [`merge_lines`].
-pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
-    let mut all = Folded::default();
+pub fn merge_series(partials: Vec<Partial>) -> Result<PartialSeries, Error> {
+    let mut merged = PartialSeries::default();
     for partial in partials {
-        let PartialBody::LogSeries(folded) = partial.body else { return Err(mismatch("series of lines")) };
-        all.merge(folded);
+        let PartialBody::LogSeries(states) = partial.body else {
+            return Err(unexpected_partial("LogQL aggregation states"));
+        };
+        merged.merge(states);
     }
-    Ok(all)
+    Ok(merged)
 }
 
 /// Returns the streams, sorted by labels, with their line and byte counts summed.
 ///
 /// # Errors
 /// Same as [`merge_lines`].
-pub fn streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Error> {
-    let mut all: BTreeMap<Labels, (u64, u64)> = BTreeMap::new();
+pub fn merge_streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Error> {
+    let mut merged: BTreeMap<Labels, (u64, u64)> = BTreeMap::new();
     for partial in partials {
-        let PartialBody::LogStreams(streams) = partial.body else { return Err(mismatch("streams")) };
+        let PartialBody::LogStreams(streams) = partial.body else {
+            return Err(unexpected_partial("streams"));
+        };
         for stream in streams {
-            let (entries, bytes) = all.entry(stream.labels).or_default();
+            let (entries, bytes) = merged.entry(stream.labels).or_default();
             *entries += stream.entries;
             *bytes += stream.bytes;
         }
     }
     let summary = |(labels, (entries, bytes))| LogStreamSummary { labels, entries, bytes };
-    Ok(all.into_iter().map(summary).collect())
+    Ok(merged.into_iter().map(summary).collect())
 }
 
 /// Sums the stream totals of all shards.
 ///
 /// # Errors
 /// Same as [`merge_lines`].
-pub fn totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
-    let mut all = LogTotals::default();
+pub fn merge_totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
+    let mut merged = LogTotals::default();
     for partial in partials {
-        let PartialBody::LogTotals(totals) = partial.body else { return Err(mismatch("totals of streams")) };
-        all.add(&totals);
+        let PartialBody::LogTotals(totals) = partial.body else {
+            return Err(unexpected_partial("stream totals"));
+        };
+        merged.add(&totals);
     }
-    Ok(all)
+    Ok(merged)
 }
 
 /// Converts one series per set of label names into one summed series per name. Skips names that fail
 /// `is_wanted`.
 #[must_use]
-pub fn by_name(series: Vec<Series>, is_wanted: impl Fn(&str) -> bool) -> Vec<Series> {
+pub fn sum_by_label_name(series: Vec<MetricSeries>, is_wanted: impl Fn(&str) -> bool) -> Vec<MetricSeries> {
     let mut sums: BTreeMap<String, BTreeMap<i64, f64>> = BTreeMap::new();
-    for Series { labels, points } in series {
+    for MetricSeries { labels, points } in series {
         for (name, _) in labels.into_iter().filter(|(name, _)| is_wanted(name)) {
             let sum = sums.entry(name).or_default();
             points.iter().for_each(|(time_ns, value)| *sum.entry(*time_ns).or_default() += value);
         }
     }
-    let series = |(name, points): (_, BTreeMap<_, _>)| Series {
+    let to_series = |(name, points): (_, BTreeMap<_, _>)| MetricSeries {
         labels: vec![(name, String::new())],
         points: points.into_iter().collect(),
     };
-    sums.into_iter().map(series).collect()
+    sums.into_iter().map(to_series).collect()
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use tricord_fragment::trace::{Operation, TraceSummary};
+use tricord_fragment::trace::{ServiceOperation, TraceSummary};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_model::SpanRecord;
-use tricord_traceql::metric::Folded;
+use tricord_traceql::metric::PartialSeries;
 
-use super::lists::mismatch;
+use super::lists::unexpected_partial;
 use crate::error::Error;
 
 /// Returns the spans of a trace, sorted by start time. Spans with the same id are duplicates only if their
@@ -16,15 +16,15 @@ use crate::error::Error;
 ///
 /// # Errors
 /// [`Error::Internal`] if a partial has an unexpected kind.
-pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
-    let mut all = Vec::new();
+pub fn merge_spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
+    let mut merged = Vec::new();
     for partial in partials {
-        let PartialBody::Spans(spans) = partial.body else { return Err(mismatch("spans")) };
+        let PartialBody::Spans(spans) = partial.body else { return Err(unexpected_partial("spans")) };
         // A trace is stored on one shard, so there is usually only one list.
-        if all.is_empty() {
-            all = spans;
+        if merged.is_empty() {
+            merged = spans;
         } else {
-            all.extend(spans);
+            merged.extend(spans);
         }
     }
     let order = |a: &SpanRecord, b: &SpanRecord| {
@@ -32,55 +32,57 @@ pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
         key(a).cmp(&key(b)).then_with(|| (&a.span, &a.resource).cmp(&(&b.span, &b.resource)))
     };
     // The sort allocates a buffer for half of the spans even if they are already sorted.
-    if !all.is_sorted_by(|a, b| order(a, b).is_le()) {
-        all.sort_by(order);
+    if !merged.is_sorted_by(|a, b| order(a, b).is_le()) {
+        merged.sort_by(order);
     }
-    all.dedup_by(|a, b| order(a, b).is_eq());
-    Ok(all)
+    merged.dedup_by(|a, b| order(a, b).is_eq());
+    Ok(merged)
 }
 
 /// Returns the newest `limit` traces, newest first. Trace ids break ties.
 ///
 /// # Errors
 /// Same as [`merge_spans`].
-pub fn traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSummary>, Error> {
-    let mut all = Vec::new();
+pub fn merge_traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSummary>, Error> {
+    let mut merged = Vec::new();
     for partial in partials {
-        let PartialBody::Traces(traces) = partial.body else { return Err(mismatch("traces")) };
-        all.extend(traces);
+        let PartialBody::Traces(traces) = partial.body else { return Err(unexpected_partial("traces")) };
+        merged.extend(traces);
     }
-    all.sort_by(|a, b| b.start_ns.cmp(&a.start_ns).then(a.trace_id.cmp(&b.trace_id)));
-    all.dedup_by_key(|trace| trace.trace_id);
-    all.truncate(limit);
-    Ok(all)
+    merged.sort_by(|a, b| b.start_ns.cmp(&a.start_ns).then(a.trace_id.cmp(&b.trace_id)));
+    merged.dedup_by_key(|trace| trace.trace_id);
+    merged.truncate(limit);
+    Ok(merged)
 }
 
 /// Merges the aggregation states of a TraceQL metric query.
 ///
 /// # Errors
 /// Same as [`merge_spans`].
-pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
-    let mut all = Folded::default();
+pub fn merge_series(partials: Vec<Partial>) -> Result<PartialSeries, Error> {
+    let mut merged = PartialSeries::default();
     for partial in partials {
-        let PartialBody::SpanSeries(folded) = partial.body else {
-            return Err(mismatch("series made of spans"));
+        let PartialBody::SpanSeries(states) = partial.body else {
+            return Err(unexpected_partial("TraceQL aggregation states"));
         };
-        all.merge(folded);
+        merged.merge(states);
     }
-    Ok(all)
+    Ok(merged)
 }
 
 /// Returns the operations, sorted and deduplicated.
 ///
 /// # Errors
 /// Same as [`merge_spans`].
-pub fn operations(partials: Vec<Partial>) -> Result<Vec<Operation>, Error> {
-    let mut all = BTreeSet::new();
+pub fn merge_operations(partials: Vec<Partial>) -> Result<Vec<ServiceOperation>, Error> {
+    let mut merged = BTreeSet::new();
     for partial in partials {
-        let PartialBody::Operations(operations) = partial.body else { return Err(mismatch("operations")) };
-        all.extend(operations);
+        let PartialBody::Operations(operations) = partial.body else {
+            return Err(unexpected_partial("operations"));
+        };
+        merged.extend(operations);
     }
-    Ok(all.into_iter().collect())
+    Ok(merged.into_iter().collect())
 }
 
 #[cfg(test)]
@@ -88,15 +90,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn traces_are_newest_first_whatever_the_order_of_partials() {
+    fn traces_are_newest_first_for_any_partial_order() {
         let trace =
             |id: u8, start_ns| TraceSummary { trace_id: [id; 16], start_ns, ..TraceSummary::default() };
         let mut partials = vec![
-            Partial::of(PartialBody::Traces(vec![trace(1, 30), trace(2, 10)])),
-            Partial::of(PartialBody::Traces(vec![trace(4, 20), trace(3, 20)])),
+            Partial::new(PartialBody::Traces(vec![trace(1, 30), trace(2, 10)])),
+            Partial::new(PartialBody::Traces(vec![trace(4, 20), trace(3, 20)])),
         ];
         let ids = |partials| -> Vec<u8> {
-            traces(partials, 3).unwrap().iter().map(|trace| trace.trace_id[0]).collect()
+            merge_traces(partials, 3).unwrap().iter().map(|trace| trace.trace_id[0]).collect()
         };
         assert_eq!(ids(partials.clone()), [1, 3, 4]);
         partials.reverse();

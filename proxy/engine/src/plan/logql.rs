@@ -7,8 +7,8 @@ use tricord_fragment::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery, Stre
 use tricord_logql::ast::{
     Expr, Grouping, LogExpr, MetricExpr, RangeAggregation, RangeOp, VectorAggregation, VectorOp,
 };
-use tricord_logql::metric::Part;
-use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
+use tricord_logql::metric::PushedAggregation;
+use tricord_model::logs::{DETECTED_LEVEL, PATTERN_LABEL};
 use tricord_model::{MatchOp, Matcher};
 use tricord_series::StepGrid;
 
@@ -23,37 +23,48 @@ pub struct LogRange {
 
 /// Builds the fragment that returns the first `limit` matching lines, oldest first if `forward` is set.
 #[must_use]
-pub fn lines(log: &LogExpr, range: LogRange, limit: u32, forward: bool) -> LogLinesQuery {
+pub fn build_lines_query(log: &LogExpr, range: LogRange, limit: u32, forward: bool) -> LogLinesQuery {
     let LogRange { start_ns, end_ns } = range;
-    LogLinesQuery { query: Expr::Log(log.clone()).to_string(), start_ns, end_ns, limit, forward, from: None }
+    LogLinesQuery {
+        query: Expr::Log(log.clone()).to_string(),
+        start_ns,
+        end_ns,
+        limit,
+        forward,
+        cursor: None,
+    }
 }
 
 /// Returns the evaluation times of a range query. The range is extended on both sides to multiples of the
 /// step, so that a dashboard panel shows the same steps after each refresh.
 #[must_use]
-pub fn steps(range: LogRange, step_ns: i64) -> StepGrid {
+pub fn align_steps(range: LogRange, step_ns: i64) -> StepGrid {
     let start_ns = range.start_ns.div_euclid(step_ns).saturating_mul(step_ns);
-    let beyond = range.end_ns.saturating_add(step_ns - 1);
-    StepGrid::from_range(start_ns, beyond.div_euclid(step_ns).saturating_mul(step_ns), step_ns)
+    let padded_end_ns = range.end_ns.saturating_add(step_ns - 1);
+    StepGrid::from_range(start_ns, padded_end_ns.div_euclid(step_ns).saturating_mul(step_ns), step_ns)
 }
 
 /// Builds the fragment that computes the states of one range aggregation on the data nodes.
 #[must_use]
-pub fn series(part: Part, steps: StepGrid) -> LogSeriesQuery {
+pub fn build_series_query(part: PushedAggregation, steps: StepGrid) -> LogSeriesQuery {
     LogSeriesQuery {
         query: part.range.to_string(),
         start_ns: steps.start_ns,
         end_ns: steps.end_ns,
         step_ns: steps.step_ns,
         groups: part.groups.map(|groups| (groups.without, groups.labels)),
-        by_names: part.by_names,
+        by_names: part.label_names_only,
     }
 }
 
 /// Builds the fragment that returns the streams that have lines in `range` and match any of the selectors in
 /// `matchers`. An empty list selects all streams.
 #[must_use]
-pub fn streams(matchers: Vec<Vec<Matcher>>, range: LogRange, detail: StreamDetail) -> LogStreamsQuery {
+pub fn build_streams_query(
+    matchers: Vec<Vec<Matcher>>,
+    range: LogRange,
+    detail: StreamDetail,
+) -> LogStreamsQuery {
     let LogRange { start_ns, end_ns } = range;
     LogStreamsQuery { matchers, start_ns, end_ns, detail }
 }
@@ -71,7 +82,7 @@ pub fn uses_absent(expr: &MetricExpr) -> bool {
 }
 
 /// Builds a `bytes_over_time` aggregation whose range is one step.
-fn bytes(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
+fn bytes_over_time(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
     RangeAggregation {
         op: RangeOp::Bytes,
         param: None,
@@ -85,20 +96,21 @@ fn bytes(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
 
 /// Builds the expression for the log bytes per step, summed by the stream labels `labels`.
 #[must_use]
-pub fn volume(matchers: Vec<Matcher>, labels: Vec<String>, step_ns: i64) -> MetricExpr {
+pub fn build_volume_expr(matchers: Vec<Matcher>, labels: Vec<String>, step_ns: i64) -> MetricExpr {
     MetricExpr::Vector(VectorAggregation {
         op: VectorOp::Sum,
         param: None,
-        expr: Box::new(MetricExpr::Range(bytes(matchers, step_ns))),
+        expr: Box::new(MetricExpr::Range(bytes_over_time(matchers, step_ns))),
         grouping: Some(Grouping { without: false, labels }),
     })
 }
 
 /// Builds the expression for the number of lines per step, summed by pattern and level.
 #[must_use]
-pub fn patterns(log: &LogExpr, step_ns: i64) -> MetricExpr {
-    let range = RangeAggregation { op: RangeOp::Count, log: log.clone(), ..bytes(Vec::new(), step_ns) };
-    let labels = vec![PATTERN.to_owned(), DETECTED_LEVEL.to_owned()];
+pub fn build_patterns_expr(log: &LogExpr, step_ns: i64) -> MetricExpr {
+    let range =
+        RangeAggregation { op: RangeOp::Count, log: log.clone(), ..bytes_over_time(Vec::new(), step_ns) };
+    let labels = vec![PATTERN_LABEL.to_owned(), DETECTED_LEVEL.to_owned()];
     MetricExpr::Vector(VectorAggregation {
         op: VectorOp::Sum,
         param: None,
@@ -110,8 +122,8 @@ pub fn patterns(log: &LogExpr, step_ns: i64) -> MetricExpr {
 /// Builds the subplan for the log bytes per step, with one series for all streams that have the same label
 /// names.
 #[must_use]
-pub fn volume_by_names(matchers: Vec<Matcher>, step_ns: i64) -> Part {
-    Part { range: bytes(matchers, step_ns), groups: None, by_names: true }
+pub fn build_volume_by_names(matchers: Vec<Matcher>, step_ns: i64) -> PushedAggregation {
+    PushedAggregation { range: bytes_over_time(matchers, step_ns), groups: None, label_names_only: true }
 }
 
 /// Returns the steps whose windows cover `range` without gaps or overlap. A window includes its end and
@@ -128,7 +140,7 @@ pub fn volume_steps(range: LogRange, step_ns: i64) -> StepGrid {
 ///
 /// # Errors
 /// Returns the error message if the matcher is invalid.
-pub fn has_label(name: &str) -> Result<Matcher, String> {
+pub fn label_exists_matcher(name: &str) -> Result<Matcher, String> {
     Matcher::new(name, MatchOp::Regex, ".+").map_err(|error| error.to_string())
 }
 
@@ -137,35 +149,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_are_whole_multiples_around_the_range() {
-        let of = |start_ns, end_ns, step_ns| {
-            let steps = steps(LogRange { start_ns, end_ns }, step_ns);
+    fn aligns_steps_outward_to_multiples_of_the_step() {
+        let grid_bounds = |start_ns, end_ns, step_ns| {
+            let steps = align_steps(LogRange { start_ns, end_ns }, step_ns);
             (steps.start_ns, steps.end_ns)
         };
-        assert_eq!(of(610, 1205, 60), (600, 1260));
-        assert_eq!(of(600, 1200, 60), (600, 1200));
-        assert_eq!(of(600, 1200, 86_400), (0, 86_400));
-        assert_eq!(of(-10, 10, 60), (-60, 60));
-        assert_eq!(of(0, i64::MAX, 1000).0, 0, "no overflow");
+        assert_eq!(grid_bounds(610, 1205, 60), (600, 1260));
+        assert_eq!(grid_bounds(600, 1200, 60), (600, 1200));
+        assert_eq!(grid_bounds(600, 1200, 86_400), (0, 86_400));
+        assert_eq!(grid_bounds(-10, 10, 60), (-60, 60));
+        assert_eq!(grid_bounds(0, i64::MAX, 1000).0, 0, "should not overflow");
     }
 
     #[test]
-    fn windows_of_a_volume_lie_side_by_side() {
-        let of = |start_ns, end_ns| {
+    fn volume_windows_tile_the_range() {
+        let grid_bounds = |start_ns, end_ns| {
             let steps = volume_steps(LogRange { start_ns, end_ns }, 100);
             (steps.start_ns, steps.end_ns)
         };
-        assert_eq!(of(0, 400), (99, 399));
-        assert_eq!(of(0, 401), (99, 499));
-        assert_eq!(of(50, 50), (149, 149));
+        assert_eq!(grid_bounds(0, 400), (99, 399));
+        assert_eq!(grid_bounds(0, 401), (99, 499));
+        assert_eq!(grid_bounds(50, 50), (149, 149));
     }
 
     #[test]
-    fn absence_is_found_wherever_it_stands() {
-        let bytes = volume(vec![], vec![], 1);
+    fn detects_nested_absent() {
+        let bytes = build_volume_expr(vec![], vec![], 1);
         assert!(!uses_absent(&bytes));
-        let MetricExpr::Vector(mut vector) = bytes else { panic!("a sum") };
-        let MetricExpr::Range(range) = &mut *vector.expr else { panic!("a range") };
+        let MetricExpr::Vector(mut vector) = bytes else { panic!("expected a vector aggregation") };
+        let MetricExpr::Range(range) = &mut *vector.expr else { panic!("expected a range aggregation") };
         range.op = RangeOp::Absent;
         assert!(uses_absent(&MetricExpr::Vector(vector)));
     }

@@ -13,23 +13,24 @@ use tricord_promql::ast::{
     VectorSelector,
 };
 use tricord_promql::eval::{
-    EvalError, EvalOptions, NoSources, evaluate, first_selector, is_fixed, reads_stats_only, subquery_grid,
+    EvalError, EvalOptions, NoSources, evaluate, first_selector, is_step_invariant, reads_stats_only,
+    subquery_grid,
 };
 use tricord_promql::functions::Function;
-use tricord_promql::seasonal::{Seasons, is_seasonal};
-use tricord_promql::storage::{Selection, Storage, StorageError};
-use tricord_promql::value::{Grid, QueryValue};
+use tricord_promql::seasonal::{SeasonalPeriods, is_seasonal};
+use tricord_promql::storage::{SelectRequest, Storage, StorageError};
+use tricord_promql::value::{EvalGrid, QueryValue};
 
 use super::pushdown::{self, Locality};
-use super::target::Target;
+use super::target::ScrapeTarget;
 
 /// A PromQL query that has been split between the proxy and the data nodes.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct PromqlPlan {
     /// The expression that the proxy evaluates. Its `Remote` leaves refer to the subplans.
     pub rest: Expr,
     /// The subplans that the data nodes compute, indexed by the id of their `Remote` leaf.
-    pub parts: Vec<Subplan>,
+    pub subplans: Vec<Subplan>,
 }
 
 /// A fragment and the strategy for merging its partials.
@@ -38,11 +39,11 @@ pub struct Subplan {
     /// The fragment that each data node runs.
     pub fragment: PromqlFragment,
     /// The number of nodes in the fragment's expression.
-    pub nodes: u32,
+    pub node_count: u32,
     /// How the partials are merged into columns.
-    pub finish: MergeStrategy,
+    pub merge_strategy: MergeStrategy,
     /// The scrape target, if the fragment selects the series of only one target.
-    pub target: Option<Target>,
+    pub target: Option<ScrapeTarget>,
 }
 
 /// How the partials of a subplan are merged into columns.
@@ -51,7 +52,7 @@ pub enum MergeStrategy {
     /// Concatenates the series of all shards.
     Concatenate {
         /// Whether labels were rewritten, in which case two shards may return the same label set.
-        relabelled: bool,
+        relabeled: bool,
     },
     /// Merges the aggregation states of each group and finalizes them.
     States,
@@ -63,8 +64,8 @@ pub enum MergeStrategy {
 ///
 /// # Errors
 /// [`EvalError`] if a duration or a constant parameter cannot be resolved.
-pub fn plan(expr: &Expr, grid: Grid, options: &EvalOptions) -> Result<Plan, EvalError> {
-    plan_for(expr, grid, options, false)
+pub fn plan(expr: &Expr, grid: EvalGrid, options: &EvalOptions) -> Result<PromqlPlan, EvalError> {
+    build_plan(expr, grid, options, false)
 }
 
 /// Plans a multi-tenant query. The tenants' series differ in the tenant label, which the data nodes do not
@@ -72,21 +73,30 @@ pub fn plan(expr: &Expr, grid: Grid, options: &EvalOptions) -> Result<Plan, Eval
 ///
 /// # Errors
 /// Same as [`plan`].
-pub fn plan_for_several(expr: &Expr, grid: Grid, options: &EvalOptions) -> Result<Plan, EvalError> {
-    plan_for(expr, grid, options, true)
+pub fn plan_multi_tenant(
+    expr: &Expr,
+    grid: EvalGrid,
+    options: &EvalOptions,
+) -> Result<PromqlPlan, EvalError> {
+    build_plan(expr, grid, options, true)
 }
 
-fn plan_for(expr: &Expr, grid: Grid, options: &EvalOptions, several: bool) -> Result<Plan, EvalError> {
-    let mut planner = Planner { options, several, path: Vec::new(), parts: Vec::new() };
+fn build_plan(
+    expr: &Expr,
+    grid: EvalGrid,
+    options: &EvalOptions,
+    is_multi_tenant: bool,
+) -> Result<PromqlPlan, EvalError> {
+    let mut planner = PromqlPlanner { options, is_multi_tenant, path: Vec::new(), subplans: Vec::new() };
     let rest = planner.split(expr, grid)?;
-    Ok(Plan { rest, parts: planner.parts })
+    Ok(PromqlPlan { rest, subplans: planner.subplans })
 }
 
-impl Plan {
+impl PromqlPlan {
     /// Returns the id of the subplan that computes the entire query, or `None` if the proxy has more to
     /// evaluate.
     #[must_use]
-    pub fn whole_part(&self) -> Option<usize> {
+    pub fn root_subplan(&self) -> Option<usize> {
         let mut rest = &self.rest;
         while let ExprKind::Paren(inner) = &rest.kind {
             rest = inner;
@@ -100,40 +110,41 @@ impl Plan {
     /// Makes each data node return at most `limit` series, plus one that indicates truncation. This applies
     /// only if the result is the concatenation of the nodes' series in label order: the proxy computes
     /// nothing from them, their labels are final, and no two nodes can return the same label set.
-    pub fn limit(&mut self, limit: u64, options: &EvalOptions) {
-        let id = self.whole_part().filter(|_| limit > 0 && !options.delayed_name_removal);
-        let Some(part) = id.and_then(|id| self.parts.get_mut(id)) else { return };
-        if part.finish == (MergeStrategy::Concatenate { relabelled: false }) {
-            part.fragment.first = limit.saturating_add(1);
+    pub fn push_down_limit(&mut self, limit: u64, options: &EvalOptions) {
+        let id = self.root_subplan().filter(|_| limit > 0 && !options.delayed_name_removal);
+        let Some(subplan) = id.and_then(|id| self.subplans.get_mut(id)) else { return };
+        if subplan.merge_strategy == (MergeStrategy::Concatenate { relabeled: false }) {
+            subplan.fragment.series_limit = limit.saturating_add(1);
         }
     }
 }
 
-struct Planner<'a> {
+struct PromqlPlanner<'a> {
     options: &'a EvalOptions,
-    several: bool,
+    is_multi_tenant: bool,
     /// The expression nodes from the root to the current node.
     path: Vec<&'a Expr>,
-    parts: Vec<Subplan>,
+    subplans: Vec<Subplan>,
 }
 
-impl<'a> Planner<'a> {
+impl<'a> PromqlPlanner<'a> {
     /// Returns `expr` with each subtree that can be pushed down replaced by a `Remote` leaf.
-    fn split(&mut self, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
+    fn split(&mut self, expr: &'a Expr, grid: EvalGrid) -> Result<Expr, EvalError> {
         self.path.push(expr);
         let rest = self.split_node(expr, grid);
         self.path.pop();
         rest
     }
 
-    fn split_node(&mut self, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
-        match pushdown::place(expr) {
+    fn split_node(&mut self, expr: &'a Expr, grid: EvalGrid) -> Result<Expr, EvalError> {
+        match pushdown::locality(expr) {
             Locality::Anywhere => return Ok(expr.clone()),
-            place @ (Locality::Shard | Locality::ShardRelabelled)
-                if !is_range(expr) && self.can_push_down(expr, place) =>
+            locality @ (Locality::Shard | Locality::ShardRelabeled)
+                if !is_range(expr) && self.can_push_down(expr, locality) =>
             {
-                let finish = MergeStrategy::Concatenate { relabelled: place == Locality::ShardRelabelled };
-                return Ok(self.part(expr, expr, expr.places(), grid, None, finish));
+                let merge_strategy =
+                    MergeStrategy::Concatenate { relabeled: locality == Locality::ShardRelabeled };
+                return Ok(self.add_subplan(expr, expr, expr.places(), grid, None, merge_strategy));
             }
             _ => {}
         }
@@ -145,9 +156,11 @@ impl<'a> Planner<'a> {
                 rhs: self.split(&binary.rhs, grid)?,
                 ..(**binary).clone()
             })),
-            ExprKind::Aggregate(aggregate) => return self.aggregate(aggregate, expr, grid),
-            ExprKind::Call(call) => return self.call(call, expr, grid),
-            ExprKind::Subquery(subquery) => ExprKind::Subquery(Box::new(self.subquery(subquery, grid)?)),
+            ExprKind::Aggregate(aggregate) => return self.split_aggregate(aggregate, expr, grid),
+            ExprKind::Call(call) => return self.split_call(call, expr, grid),
+            ExprKind::Subquery(subquery) => {
+                ExprKind::Subquery(Box::new(self.split_subquery(subquery, grid)?))
+            }
             other => other.clone(),
         };
         Ok(Expr { pos: expr.pos, kind })
@@ -155,28 +168,33 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the data nodes can compute `expr` for the query's tenants. Only multi-tenant queries
     /// are restricted.
-    fn can_push_down(&self, expr: &Expr, place: Locality) -> bool {
-        !self.several || (place == Locality::Shard && pushdown::suits_tenants(expr))
+    fn can_push_down(&self, expr: &Expr, locality: Locality) -> bool {
+        !self.is_multi_tenant || (locality == Locality::Shard && pushdown::can_run_per_tenant(expr))
     }
 
     /// Splits a subquery that runs in the proxy. Its body is planned as a distributed query over the
     /// subquery's own grid.
-    fn subquery(&mut self, subquery: &'a Subquery, grid: Grid) -> Result<Subquery, EvalError> {
+    fn split_subquery(&mut self, subquery: &'a Subquery, grid: EvalGrid) -> Result<Subquery, EvalError> {
         let inner = subquery_grid(subquery, grid, self.options)?;
         Ok(Subquery { expr: self.split(&subquery.expr, inner)?, ..subquery.clone() })
     }
 
-    fn aggregate(&mut self, aggregate: &'a Aggregate, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
-        if pushdown::pushes_states(aggregate)
-            && (!self.several || pushdown::pushes_states_of_tenants(aggregate))
+    fn split_aggregate(
+        &mut self,
+        aggregate: &'a Aggregate,
+        expr: &'a Expr,
+        grid: EvalGrid,
+    ) -> Result<Expr, EvalError> {
+        if pushdown::can_push_down_aggregate(aggregate)
+            && (!self.is_multi_tenant || pushdown::can_aggregate_per_tenant(aggregate))
         {
-            let param = self.constants(aggregate.param.as_ref(), grid)?;
+            let param = self.evaluate_param(aggregate.param.as_ref(), grid)?;
             let spec = AggregateSpec { op: aggregate.op, grouping: aggregate.grouping.clone(), param };
             let pushed = aggregate.expr.without_parens();
             let param_pos = aggregate.param.as_ref().map(|param| param.without_parens().pos);
-            let mut places = pushed.places();
-            places.extend([expr.pos, param_pos.unwrap_or_default()]);
-            return Ok(self.part(expr, pushed, places, grid, Some(spec), MergeStrategy::States));
+            let mut positions = pushed.places();
+            positions.extend([expr.pos, param_pos.unwrap_or_default()]);
+            return Ok(self.add_subplan(expr, pushed, positions, grid, Some(spec), MergeStrategy::States));
         }
         let param = aggregate.param.as_ref().map(|param| self.split(param, grid)).transpose()?;
         let inner = self.split(&aggregate.expr, grid)?;
@@ -184,34 +202,34 @@ impl<'a> Planner<'a> {
         Ok(Expr { pos: expr.pos, kind: ExprKind::Aggregate(Box::new(rest)) })
     }
 
-    fn call(&mut self, call: &'a Call, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
-        if let Some((present, selector)) = pushdown::presence(call)
+    fn split_call(&mut self, call: &'a Call, expr: &'a Expr, grid: EvalGrid) -> Result<Expr, EvalError> {
+        if let Some((present, selector)) = pushdown::rewrite_absent(call)
             && self.can_push_down(&present, Locality::Shard)
         {
             let spec = AggregateSpec { op: AggregateOp::Group, grouping: Grouping::default(), param: vec![] };
-            let finish = MergeStrategy::Absent(selector.map_or_else(Labels::empty, absent_labels));
-            return Ok(self.part(expr, &present, present.places(), grid, Some(spec), finish));
+            let merge_strategy = MergeStrategy::Absent(selector.map_or_else(Labels::empty, absent_labels));
+            return Ok(self.add_subplan(expr, &present, present.places(), grid, Some(spec), merge_strategy));
         }
-        if let Some(args) = self.seasons(call, grid)? {
+        if let Some(args) = self.split_seasonal(call, grid)? {
             return Ok(Expr { pos: expr.pos, kind: ExprKind::Call(Call { func: call.func, args }) });
         }
         let mut args = Vec::with_capacity(call.args.len());
-        for (at, arg) in call.args.iter().enumerate() {
+        for (index, arg) in call.args.iter().enumerate() {
             // The second argument of `info()` has the syntax of a selector, but only chooses which labels to
             // add.
-            let stays = call.func == Function::Info && at == 1;
-            args.push(if stays { arg.clone() } else { self.split(arg, grid)? });
+            let is_label_selector = call.func == Function::Info && index == 1;
+            args.push(if is_label_selector { arg.clone() } else { self.split(arg, grid)? });
         }
         Ok(Expr { pos: expr.pos, kind: ExprKind::Call(Call { func: call.func, args }) })
     }
 
     /// Splits a seasonal function over a subquery that runs in the proxy. Returns one subquery per period,
     /// each planned separately, or `None` for any other call.
-    fn seasons(&mut self, call: &'a Call, grid: Grid) -> Result<Option<Vec<Expr>>, EvalError> {
+    fn split_seasonal(&mut self, call: &'a Call, grid: EvalGrid) -> Result<Option<Vec<Expr>>, EvalError> {
         let Some(arg) = call.args.first().filter(|_| is_seasonal(call.func)) else { return Ok(None) };
         let arg = arg.without_parens();
         let ExprKind::Subquery(subquery) = &arg.kind else { return Ok(None) };
-        let seasons = Seasons::of(call).map_err(|(_, text)| EvalError::BadData(text))?;
+        let seasons = SeasonalPeriods::from_call(call).map_err(|(_, text)| EvalError::BadData(text))?;
         let Some(seasons) = seasons else { return Ok(None) };
         self.path.push(arg);
         let mut args = Vec::new();
@@ -226,14 +244,14 @@ impl<'a> Planner<'a> {
 
     /// Adds a subplan and returns its `Remote` leaf. `positions` are the positions of its nodes in the query
     /// text. Identical subplans are computed only once.
-    fn part(
+    fn add_subplan(
         &mut self,
         original: &Expr,
         pushed: &Expr,
-        places: Vec<Pos>,
-        grid: Grid,
+        positions: Vec<Pos>,
+        grid: EvalGrid,
         aggregate: Option<AggregateSpec>,
-        finish: MergeStrategy,
+        merge_strategy: MergeStrategy,
     ) -> Expr {
         let fragment = PromqlFragment {
             expr: pushed.to_string(),
@@ -245,29 +263,30 @@ impl<'a> Planner<'a> {
             start_timestamps: self.options.start_timestamps,
             count_steps: self.options.count_steps,
             histogram_stats: reads_stats_only(self.path.iter().copied()),
-            first: 0,
+            series_limit: 0,
             aggregate,
         };
-        let nodes = pushed.places().len() as u32;
-        let part = Subplan { fragment, nodes, finish, target: Target::of_expr(pushed) };
-        let id = self.parts.iter().position(|known| *known == part).unwrap_or_else(|| {
-            self.parts.push(part);
-            self.parts.len() - 1
+        let node_count = pushed.places().len() as u32;
+        let subplan =
+            Subplan { fragment, node_count, merge_strategy, target: ScrapeTarget::from_expr(pushed) };
+        let id = self.subplans.iter().position(|existing| *existing == subplan).unwrap_or_else(|| {
+            self.subplans.push(subplan);
+            self.subplans.len() - 1
         });
-        let (value_type, fixed) = (ValueType::Vector, is_fixed(original));
+        let (value_type, fixed) = (ValueType::Vector, is_step_invariant(original));
         let selector = first_selector(original).cloned().map(Box::new);
-        let remote = Remote { id, value_type, fixed, selector, places: places.into() };
+        let remote = Remote { id, value_type, fixed, selector, places: positions.into() };
         Expr { pos: original.pos, kind: ExprKind::Remote(remote) }
     }
 
     /// Evaluates a parameter that depends only on time. Returns one value per step, or a single value if all
     /// are equal.
-    fn constants(&self, param: Option<&Expr>, grid: Grid) -> Result<Vec<f64>, EvalError> {
+    fn evaluate_param(&self, param: Option<&Expr>, grid: EvalGrid) -> Result<Vec<f64>, EvalError> {
         let Some(param) = param else { return Ok(vec![]) };
-        match evaluate(param, grid, &NoSamples, &NoSources, self.options)?.value {
+        match evaluate(param, grid, &NoStorage, &NoSources, self.options)?.value {
             QueryValue::Scalar(values) => {
-                let same = values.windows(2).all(|pair| pair[0].to_bits() == pair[1].to_bits());
-                Ok(if same { values.into_iter().take(1).collect() } else { values })
+                let all_equal = values.windows(2).all(|pair| pair[0].to_bits() == pair[1].to_bits());
+                Ok(if all_equal { values.into_iter().take(1).collect() } else { values })
             }
             _ => Err(EvalError::BadData("expected a scalar parameter".to_owned())),
         }
@@ -275,14 +294,14 @@ impl<'a> Planner<'a> {
 }
 
 /// Storage for expressions that must not read samples. Every selection fails.
-struct NoSamples;
+struct NoStorage;
 
-impl Storage for NoSamples {
+impl Storage for NoStorage {
     fn select(
         &self,
-        _selection: &Selection<'_>,
-    ) -> Result<Vec<(Labels, tricord_model::Points)>, StorageError> {
-        Err(StorageError::Failed("a constant parameter reads samples".to_owned()))
+        _selection: &SelectRequest<'_>,
+    ) -> Result<Vec<(Labels, tricord_model::SeriesPoints)>, StorageError> {
+        Err(StorageError::Failed("a constant parameter must not read samples".to_owned()))
     }
 }
 

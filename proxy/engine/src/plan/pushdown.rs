@@ -11,12 +11,12 @@
 
 use tricord_model::{METRIC_NAME, MatchOp, Matcher};
 use tricord_promql::ast::{
-    Aggregate, AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Matching, RangeMode, ValueType,
+    Aggregate, AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, RangeMode, ValueType, VectorMatching,
     VectorSelector,
 };
 use tricord_promql::functions::Function;
 
-use super::tenants::{STORED_LABEL, TENANT_LABEL};
+use super::tenants::{STORED_TENANT_LABEL, TENANT_LABEL};
 
 /// Where the value of an expression can be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Locality {
     Shard,
     /// Like [`Locality::Shard`], but labels are rewritten, so two shards may return the same label set. This
     /// must be the last operation of a fragment, so that the proxy can check for such duplicates.
-    ShardRelabelled,
+    ShardRelabeled,
     /// In the proxy, from the results of subplans.
     Proxy,
 }
@@ -42,12 +42,12 @@ enum FunctionClass {
     /// Like `PerSeries` or `Buckets`, but also writes labels.
     Relabels,
     /// Needs the series of all shards together.
-    Whole,
+    AllSeries,
     /// Has no series argument.
-    Timeless,
+    NoSeries,
 }
 
-fn shape(function: Function) -> FunctionClass {
+fn classify_function(function: Function) -> FunctionClass {
     use Function as F;
     match function {
         F::Rate
@@ -90,10 +90,10 @@ fn shape(function: Function) -> FunctionClass {
         }
         F::HistogramQuantile | F::HistogramFraction => FunctionClass::Buckets,
         F::HistogramQuantiles | F::LabelReplace | F::LabelJoin => FunctionClass::Relabels,
-        F::Absent | F::AbsentOverTime | F::Scalar | F::Info => FunctionClass::Whole,
-        F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc => FunctionClass::Whole,
+        F::Absent | F::AbsentOverTime | F::Scalar | F::Info => FunctionClass::AllSeries,
+        F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc => FunctionClass::AllSeries,
         F::Time | F::Pi | F::Start | F::End | F::Step | F::Range | F::MinOf | F::MaxOf | F::Vector => {
-            FunctionClass::Timeless
+            FunctionClass::NoSeries
         }
     }
 }
@@ -102,7 +102,7 @@ fn shape(function: Function) -> FunctionClass {
 /// merges and finalizes them. The states must merge exactly in any order. For other aggregations, the proxy
 /// fetches the series.
 #[must_use]
-pub fn has_states(op: AggregateOp) -> bool {
+pub fn has_mergeable_state(op: AggregateOp) -> bool {
     use AggregateOp as A;
     match op {
         A::Sum | A::Avg | A::Count | A::Min | A::Max | A::Group | A::Stddev | A::Stdvar => true,
@@ -116,49 +116,50 @@ pub fn has_states(op: AggregateOp) -> bool {
 
 /// Returns whether matching series are guaranteed to be on the same shard. That requires comparing all stored
 /// labels except the name, because a label that `on` or `ignoring` excludes may have determined the shard.
-fn match_implies_shard(matching: &Matching) -> bool {
-    let plain = matches!(matching.card, Cardinality::OneToOne | Cardinality::ManyToMany);
-    let filled = matching.fill_left.is_some() || matching.fill_right.is_some();
-    plain && !filled && !matching.on && matching.labels.is_empty() && matching.include.is_empty()
+fn match_implies_shard(matching: &VectorMatching) -> bool {
+    let is_plain = matches!(matching.card, Cardinality::OneToOne | Cardinality::ManyToMany);
+    let has_fill = matching.fill_left.is_some() || matching.fill_right.is_some();
+    is_plain && !has_fill && !matching.on && matching.labels.is_empty() && matching.include.is_empty()
 }
 
 /// Returns where `expr` can be computed.
 #[must_use]
-pub fn place(expr: &Expr) -> Locality {
+pub fn locality(expr: &Expr) -> Locality {
     match &expr.kind {
         ExprKind::Number(_) | ExprKind::String(_) => Locality::Anywhere,
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => place(inner),
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => locality(inner),
         ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => Locality::Shard,
-        ExprKind::Subquery(subquery) => match place(&subquery.expr) {
+        ExprKind::Subquery(subquery) => match locality(&subquery.expr) {
             Locality::Shard => Locality::Shard,
             // A range over rewritten labels would combine series before the proxy has checked them for
             // duplicates.
             _ => Locality::Proxy,
         },
-        ExprKind::Call(call) => of_call(call),
-        ExprKind::Binary(binary) => of_binary(binary),
+        ExprKind::Call(call) => call_locality(call),
+        ExprKind::Binary(binary) => binary_locality(binary),
         ExprKind::Aggregate(_) | ExprKind::Remote(_) => Locality::Proxy,
     }
 }
 
-fn of_call(call: &Call) -> Locality {
-    let places: Vec<Locality> = call.args.iter().map(place).collect();
-    let has_series = places.contains(&Locality::Shard);
-    let all_near = places.iter().all(|place| matches!(place, Locality::Anywhere | Locality::Shard));
-    match shape(call.func) {
+fn call_locality(call: &Call) -> Locality {
+    let localities: Vec<Locality> = call.args.iter().map(locality).collect();
+    let has_series = localities.contains(&Locality::Shard);
+    let all_local =
+        localities.iter().all(|arg_locality| matches!(arg_locality, Locality::Anywhere | Locality::Shard));
+    match classify_function(call.func) {
         // Without an argument, `hour()` and similar functions return one element in total, not one per shard,
         // so they fall through to the proxy.
-        FunctionClass::Timeless if call.func.signature().returns == ValueType::Scalar && all_near => {
+        FunctionClass::NoSeries if call.func.signature().returns == ValueType::Scalar && all_local => {
             Locality::Anywhere
         }
-        FunctionClass::PerSeries | FunctionClass::Buckets if all_near && has_series => Locality::Shard,
-        FunctionClass::Relabels if all_near && has_series => Locality::ShardRelabelled,
+        FunctionClass::PerSeries | FunctionClass::Buckets if all_local && has_series => Locality::Shard,
+        FunctionClass::Relabels if all_local && has_series => Locality::ShardRelabeled,
         _ => Locality::Proxy,
     }
 }
 
-fn of_binary(binary: &Binary) -> Locality {
-    match (place(&binary.lhs), place(&binary.rhs)) {
+fn binary_locality(binary: &Binary) -> Locality {
+    match (locality(&binary.lhs), locality(&binary.rhs)) {
         (Locality::Anywhere, Locality::Anywhere) => Locality::Anywhere,
         (Locality::Shard, Locality::Anywhere) | (Locality::Anywhere, Locality::Shard) => Locality::Shard,
         (Locality::Shard, Locality::Shard)
@@ -191,17 +192,17 @@ fn is_unique_without_names(expr: &Expr) -> bool {
 }
 
 fn has_one_name(selector: &VectorSelector) -> bool {
-    let names = |matcher: &Matcher| matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal;
-    selector.matchers.iter().any(names)
+    let is_name_matcher = |matcher: &Matcher| matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal;
+    selector.matchers.iter().any(is_name_matcher)
 }
 
 /// Returns whether the first phase of an aggregation can be pushed down. It cannot if its input has rewritten
 /// labels, because duplicates on different shards would go undetected, whereas a single process would reject
 /// them.
 #[must_use]
-pub fn pushes_states(aggregate: &Aggregate) -> bool {
-    let param = aggregate.param.as_ref().is_none_or(|param| place(param) == Locality::Anywhere);
-    has_states(aggregate.op) && param && place(&aggregate.expr) == Locality::Shard
+pub fn can_push_down_aggregate(aggregate: &Aggregate) -> bool {
+    let param = aggregate.param.as_ref().is_none_or(|param| locality(param) == Locality::Anywhere);
+    has_mergeable_state(aggregate.op) && param && locality(&aggregate.expr) == Locality::Shard
 }
 
 /// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each tenant of
@@ -209,34 +210,38 @@ pub fn pushes_states(aggregate: &Aggregate) -> bool {
 /// tenant label, so all selectors must have the same tenant matchers, and each must have another matcher that
 /// does not match the empty string.
 #[must_use]
-pub fn suits_tenants(expr: &Expr) -> bool {
+pub fn can_run_per_tenant(expr: &Expr) -> bool {
     let selectors = expr.selectors();
-    let is_of_tenant = |matcher: &&Matcher| matcher.name == TENANT_LABEL;
+    let is_tenant_matcher = |matcher: &&Matcher| matcher.name == TENANT_LABEL;
     let Some(first) = selectors.first() else { return false };
     selectors.iter().all(|selector| {
-        let narrows = |matcher: &Matcher| !is_of_tenant(&matcher) && !matcher.matches_empty();
+        let narrows = |matcher: &Matcher| !is_tenant_matcher(&matcher) && !matcher.matches_empty();
         selector.matchers.iter().any(narrows)
-            && selector.matchers.iter().filter(is_of_tenant).eq(first.matchers.iter().filter(is_of_tenant))
+            && selector
+                .matchers
+                .iter()
+                .filter(is_tenant_matcher)
+                .eq(first.matchers.iter().filter(is_tenant_matcher))
     })
 }
 
 /// Returns whether the first phase of an aggregation can be pushed down separately for each tenant. Its
 /// states must not contain series, because those series would be missing the tenant label.
 #[must_use]
-pub fn pushes_states_of_tenants(aggregate: &Aggregate) -> bool {
+pub fn can_aggregate_per_tenant(aggregate: &Aggregate) -> bool {
     use AggregateOp as A;
-    suits_tenants(&aggregate.expr)
+    can_run_per_tenant(&aggregate.expr)
         && !matches!(aggregate.op, A::Topk | A::Bottomk | A::Limitk)
-        && !aggregate.grouping.labels.iter().any(|label| label == STORED_LABEL)
+        && !aggregate.grouping.labels.iter().any(|label| label == STORED_TENANT_LABEL)
 }
 
 /// Rewrites `absent` or `absent_over_time` over a shard-local argument. Returns the expression that each
 /// shard evaluates instead, and the selector that provides the result's labels. Only the proxy can determine
 /// absence, and only if every shard has responded.
 #[must_use]
-pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
+pub fn rewrite_absent(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     let arg = call.args.first()?.without_parens();
-    if place(arg) != Locality::Shard {
+    if locality(arg) != Locality::Shard {
         return None;
     }
     let selector = match &arg.kind {

@@ -7,47 +7,47 @@ use tricord_promql::ast::Expr;
 
 /// A scrape target, identified by a non-empty job and instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct ScrapeTarget {
     /// The value of the label `job`.
     pub job: String,
     /// The value of the label `instance`.
     pub instance: String,
 }
 
-impl Target {
+impl ScrapeTarget {
     /// Returns the target if all selectors of `expr` select the same single target.
     #[must_use]
-    pub fn of_expr(expr: &Expr) -> Option<Self> {
-        Self::of_all(expr.selectors().iter().map(|selector| selector.matchers.as_slice()))
+    pub fn from_expr(expr: &Expr) -> Option<Self> {
+        Self::from_selectors(expr.selectors().iter().map(|selector| selector.matchers.as_slice()))
     }
 
     /// Returns the target if `body` is a lookup or raw read whose selectors all select the same single
     /// target.
-    pub(crate) fn of_body(body: &FragmentBody) -> Option<Self> {
+    pub(crate) fn from_fragment(body: &FragmentBody) -> Option<Self> {
         match body {
             FragmentBody::Raw(query)
             | FragmentBody::LabelNames(query)
             | FragmentBody::LabelValues { query, .. }
             | FragmentBody::Series(query)
             | FragmentBody::Exemplars(query)
-            | FragmentBody::Estimate(query) => Self::of_all(query.matchers.iter().map(Vec::as_slice)),
+            | FragmentBody::Estimate(query) => Self::from_selectors(query.matchers.iter().map(Vec::as_slice)),
             _ => None,
         }
     }
 
-    fn of_all<'a>(mut selectors: impl Iterator<Item = &'a [Matcher]>) -> Option<Self> {
-        let first = Self::of(selectors.next()?)?;
-        selectors.all(|matchers| Self::of(matchers).as_ref() == Some(&first)).then_some(first)
+    fn from_selectors<'a>(mut selectors: impl Iterator<Item = &'a [Matcher]>) -> Option<Self> {
+        let first = Self::from_matchers(selectors.next()?)?;
+        selectors.all(|matchers| Self::from_matchers(matchers).as_ref() == Some(&first)).then_some(first)
     }
 
-    fn of(matchers: &[Matcher]) -> Option<Self> {
-        let pinned = |name: &str| {
-            let is_it = |matcher: &&Matcher| {
+    fn from_matchers(matchers: &[Matcher]) -> Option<Self> {
+        let exact_value = |name: &str| {
+            let is_exact_match = |matcher: &&Matcher| {
                 matcher.name == name && matcher.op == MatchOp::Equal && !matcher.value.is_empty()
             };
-            matchers.iter().find(is_it).map(|matcher| matcher.value.clone())
+            matchers.iter().find(is_exact_match).map(|matcher| matcher.value.clone())
         };
-        Some(Self { job: pinned("job")?, instance: pinned("instance")? })
+        Some(Self { job: exact_value("job")?, instance: exact_value("instance")? })
     }
 }
 
@@ -59,12 +59,12 @@ mod tests {
 
     #[track_caller]
     fn check(query: &str, expected: Option<(&str, &str)>) {
-        let found = Target::of_expr(&parse(query, &ParserOptions::default()).unwrap());
-        assert_eq!(found.as_ref().map(|target| (&*target.job, &*target.instance)), expected, "{query}");
+        let actual = ScrapeTarget::from_expr(&parse(query, &ParserOptions::default()).unwrap());
+        assert_eq!(actual.as_ref().map(|target| (&*target.job, &*target.instance)), expected, "{query}");
     }
 
     #[test]
-    fn only_what_is_pinned_by_every_selector_is_a_target() {
+    fn requires_same_job_and_instance_in_every_selector() {
         check(
             r#"rate(a{instance="i", job="j", cpu=~".+"}[5m]) / b{job="j", instance="i"}"#,
             Some(("j", "i")),

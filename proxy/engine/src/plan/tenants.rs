@@ -4,7 +4,7 @@
 //! original tenant. No tenant stores that label: this module removes it from queries, and `merge::tenants`
 //! adds it to partials.
 
-use tricord_fragment::log::{LogLinesQuery, LogPlace, LogSeriesQuery, LogStreamsQuery, StreamDetail};
+use tricord_fragment::log::{LogCursor, LogLinesQuery, LogSeriesQuery, LogStreamsQuery, StreamDetail};
 use tricord_fragment::{FragmentBody, LabelQuery, PromqlFragment};
 use tricord_logql::ast::{Expr as LogqlExpr, LabelFormat, LabelValue, LogExpr, MetricExpr, RangeOp, Stage};
 use tricord_logql::parse_checked;
@@ -17,9 +17,9 @@ use crate::error::Error;
 /// The label that identifies the tenant in a multi-tenant query.
 pub const TENANT_LABEL: &str = "__tenant_id__";
 /// The name under which a stored `__tenant_id__` label appears in a multi-tenant query, as in Mimir.
-pub const STORED_LABEL: &str = "original___tenant_id__";
+pub const STORED_TENANT_LABEL: &str = "original___tenant_id__";
 /// The bit offset of the tenant index within a log line's sequence number.
-pub const PLACE_SHIFT: u32 = 56;
+pub const TENANT_INDEX_SHIFT: u32 = 56;
 
 /// A fragment that has been rewritten for one tenant of a multi-tenant query.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,23 +27,23 @@ pub struct TenantFragment {
     /// The fragment to run for the tenant.
     pub body: FragmentBody,
     /// How the tenant label is added to the partials.
-    pub label: Label,
+    pub labeling: TenantLabeling,
 }
 
 /// How the tenant label is added to a tenant's partials before they are merged with those of other tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Label {
+pub enum TenantLabeling {
     /// The partials need no change.
-    Nothing,
+    Unchanged,
     /// Every label set gets the tenant label.
-    Sets,
+    LabelSets,
     /// The partials contain groups that exclude the tenant label. Only a stored label of that name is
     /// renamed.
     Groups,
     /// The partials list label names, and the tenant label is added to the list.
-    Names,
+    LabelNames,
     /// The query lists the values of the tenant label, so a non-empty list is replaced by the tenant's name.
-    Value,
+    LabelValue,
 }
 
 /// Rewrites `body` for `tenant`, whose position among the query's tenants is `tenant_index`. Returns `None`
@@ -51,42 +51,53 @@ pub enum Label {
 ///
 /// # Errors
 /// [`Error::Internal`] if the fragment is malformed or its query text cannot be parsed.
-pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<TenantFragment>, Error> {
+pub fn rewrite_fragment(
+    tenant: &Tenant,
+    tenant_index: usize,
+    body: FragmentBody,
+) -> Result<Option<TenantFragment>, Error> {
     use FragmentBody as B;
-    let asked = |body, label| Some(TenantFragment { body, label });
+    let tenant_fragment = |body, labeling| Some(TenantFragment { body, labeling });
     Ok(match body {
-        B::Promql(fragment) => promql(tenant, fragment)?,
+        B::Promql(fragment) => rewrite_promql(tenant, fragment)?,
         // Adding the tenant label can change the order of the series, so the limit is not pushed down.
         B::Raw(query) => {
-            let [set] = query.matchers.as_slice() else { return Err(unreadable("it selects no samples")) };
-            let Some(set) = matchers(tenant, set) else { return Ok(None) };
-            asked(B::Raw(LabelQuery { matchers: vec![set], limit: 0, ..query }), Label::Sets)
+            let [set] = query.matchers.as_slice() else {
+                return Err(invalid_fragment("a raw read must have exactly one selector"));
+            };
+            let Some(set) = rewrite_matchers(tenant, set) else { return Ok(None) };
+            tenant_fragment(
+                B::Raw(LabelQuery { matchers: vec![set], limit: 0, ..query }),
+                TenantLabeling::LabelSets,
+            )
         }
-        B::Series(query) => labels(tenant, query).and_then(|query| asked(B::Series(query), Label::Sets)),
-        B::Exemplars(query) => {
-            labels(tenant, query).and_then(|query| asked(B::Exemplars(query), Label::Sets))
-        }
-        B::Estimate(query) => {
-            labels(tenant, query).and_then(|query| asked(B::Estimate(query), Label::Nothing))
-        }
-        B::LabelNames(query) => {
-            labels(tenant, query).and_then(|query| asked(B::LabelNames(query), Label::Names))
-        }
+        B::Series(query) => rewrite_label_query(tenant, query)
+            .and_then(|query| tenant_fragment(B::Series(query), TenantLabeling::LabelSets)),
+        B::Exemplars(query) => rewrite_label_query(tenant, query)
+            .and_then(|query| tenant_fragment(B::Exemplars(query), TenantLabeling::LabelSets)),
+        B::Estimate(query) => rewrite_label_query(tenant, query)
+            .and_then(|query| tenant_fragment(B::Estimate(query), TenantLabeling::Unchanged)),
+        B::LabelNames(query) => rewrite_label_query(tenant, query)
+            .and_then(|query| tenant_fragment(B::LabelNames(query), TenantLabeling::LabelNames)),
         B::LabelValues { name, query } => {
-            let Some(query) = labels(tenant, query) else { return Ok(None) };
+            let Some(query) = rewrite_label_query(tenant, query) else { return Ok(None) };
             match name.as_str() {
                 // A tenant has a matching series exactly if it has a label name.
-                TENANT_LABEL => asked(B::LabelNames(LabelQuery { limit: 1, ..query }), Label::Value),
-                STORED_LABEL => {
-                    asked(B::LabelValues { name: TENANT_LABEL.to_owned(), query }, Label::Nothing)
-                }
-                _ => asked(B::LabelValues { name, query }, Label::Nothing),
+                TENANT_LABEL => tenant_fragment(
+                    B::LabelNames(LabelQuery { limit: 1, ..query }),
+                    TenantLabeling::LabelValue,
+                ),
+                STORED_TENANT_LABEL => tenant_fragment(
+                    B::LabelValues { name: TENANT_LABEL.to_owned(), query },
+                    TenantLabeling::Unchanged,
+                ),
+                _ => tenant_fragment(B::LabelValues { name, query }, TenantLabeling::Unchanged),
             }
         }
-        B::Cardinality { top } => asked(B::Cardinality { top }, Label::Sets),
-        B::LogLines(query) => log_lines(tenant, place, query)?,
-        B::LogSeries(query) => log_series(tenant, query)?,
-        B::LogStreams(query) => log_streams(tenant, query),
+        B::Cardinality { top } => tenant_fragment(B::Cardinality { top }, TenantLabeling::LabelSets),
+        B::LogLines(query) => rewrite_log_lines(tenant, tenant_index, query)?,
+        B::LogSeries(query) => rewrite_log_series(tenant, query)?,
+        B::LogStreams(query) => rewrite_log_streams(tenant, query),
         B::Metadata { .. }
         | B::TraceById(_)
         | B::TraceSearch(_)
@@ -95,185 +106,192 @@ pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<T
         | B::SpanTagValues { .. }
         | B::Traceql(_)
         | B::TraceqlSeries(_)
-        | B::TraceqlValues(_) => asked(body, Label::Nothing),
+        | B::TraceqlValues(_) => tenant_fragment(body, TenantLabeling::Unchanged),
     })
 }
 
 /// Converts matchers to apply to the tenant's stored labels. Returns `None` if a tenant matcher excludes the
 /// tenant.
-fn matchers(tenant: &Tenant, all: &[Matcher]) -> Option<Vec<Matcher>> {
-    let (of_tenant, others): (Vec<&Matcher>, Vec<&Matcher>) =
-        all.iter().partition(|matcher| matcher.name == TENANT_LABEL);
-    let stored = |matcher: &Matcher| {
+fn rewrite_matchers(tenant: &Tenant, original: &[Matcher]) -> Option<Vec<Matcher>> {
+    let (tenant_matchers, others): (Vec<&Matcher>, Vec<&Matcher>) =
+        original.iter().partition(|matcher| matcher.name == TENANT_LABEL);
+    let restore_name = |matcher: &Matcher| {
         let mut matcher = matcher.clone();
-        if matcher.name == STORED_LABEL {
+        if matcher.name == STORED_TENANT_LABEL {
             matcher.name = TENANT_LABEL.to_owned();
         }
         matcher
     };
-    of_tenant
+    tenant_matchers
         .iter()
         .all(|matcher| matcher.matches(tenant.as_str()))
-        .then(|| others.into_iter().map(stored).collect())
+        .then(|| others.into_iter().map(restore_name).collect())
 }
 
 /// Applies [`rewrite_matchers`] to a list of alternative selectors. An empty list matches everything.
-fn alternatives(tenant: &Tenant, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
-    let kept: Vec<_> = sets.iter().filter_map(|set| matchers(tenant, set)).collect();
-    match kept.iter().any(Vec::is_empty) {
+fn rewrite_selectors(tenant: &Tenant, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
+    let rewritten: Vec<_> = sets.iter().filter_map(|set| rewrite_matchers(tenant, set)).collect();
+    match rewritten.iter().any(Vec::is_empty) {
         true => Some(Vec::new()),
-        false => (sets.is_empty() || !kept.is_empty()).then_some(kept),
+        false => (sets.is_empty() || !rewritten.is_empty()).then_some(rewritten),
     }
 }
 
-fn labels(tenant: &Tenant, query: LabelQuery) -> Option<LabelQuery> {
-    Some(LabelQuery { matchers: alternatives(tenant, &query.matchers)?, ..query })
+fn rewrite_label_query(tenant: &Tenant, query: LabelQuery) -> Option<LabelQuery> {
+    Some(LabelQuery { matchers: rewrite_selectors(tenant, &query.matchers)?, ..query })
 }
 
-fn unreadable(error: impl std::fmt::Display) -> Error {
-    Error::Internal(format!("a fragment cannot be read: {error}"))
+fn invalid_fragment(error: impl std::fmt::Display) -> Error {
+    Error::Internal(format!("invalid fragment: {error}"))
 }
 
 /// Rewrites a PromQL fragment. The planner guarantees that all of its selectors have the same tenant
 /// matchers; see `pushdown::can_run_per_tenant`.
-fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<TenantFragment>, Error> {
+fn rewrite_promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<TenantFragment>, Error> {
     if fragment.expr.contains(TENANT_LABEL) {
-        let mut expr = parse(&fragment.expr, &ParserOptions::default()).map_err(unreadable)?;
-        if !narrow(tenant, &mut expr) {
+        let mut expr = parse(&fragment.expr, &ParserOptions::default()).map_err(invalid_fragment)?;
+        if !remove_tenant_matchers(tenant, &mut expr) {
             return Ok(None);
         }
         fragment.expr = expr.to_string();
     }
     // Adding the tenant label can change the order of the series, so the limit is not pushed down.
-    fragment.first = 0;
-    let label = match &mut fragment.aggregate {
-        None => Label::Sets,
+    fragment.series_limit = 0;
+    let labeling = match &mut fragment.aggregate {
+        None => TenantLabeling::LabelSets,
         Some(spec) => {
             let groups = &mut spec.grouping;
             let is_named = groups.labels.iter().any(|label| label == TENANT_LABEL);
             groups.labels.retain(|label| label != TENANT_LABEL);
-            if is_named == groups.without { Label::Groups } else { Label::Sets }
+            if is_named == groups.without { TenantLabeling::Groups } else { TenantLabeling::LabelSets }
         }
     };
-    Ok(Some(TenantFragment { body: FragmentBody::Promql(fragment), label }))
+    Ok(Some(TenantFragment { body: FragmentBody::Promql(fragment), labeling }))
 }
 
 /// Removes the tenant matchers from all selectors. Returns false if a selector excludes the tenant.
-fn narrow(tenant: &Tenant, expr: &mut Expr) -> bool {
+fn remove_tenant_matchers(tenant: &Tenant, expr: &mut Expr) -> bool {
     let selector = match &mut expr.kind {
         ExprKind::VectorSelector(selector) => selector,
         ExprKind::MatrixSelector(matrix) => &mut matrix.selector,
-        _ => return expr.children_mut().into_iter().all(|child| narrow(tenant, child)),
+        _ => return expr.children_mut().into_iter().all(|child| remove_tenant_matchers(tenant, child)),
     };
-    let narrowed = matchers(tenant, &selector.matchers);
-    let is_asked = narrowed.is_some();
-    selector.matchers = narrowed.unwrap_or_default();
-    is_asked
+    let rewritten = rewrite_matchers(tenant, &selector.matchers);
+    let matches_tenant = rewritten.is_some();
+    selector.matchers = rewritten.unwrap_or_default();
+    matches_tenant
 }
 
-fn log_lines(
+fn rewrite_log_lines(
     tenant: &Tenant,
-    place: usize,
+    tenant_index: usize,
     mut query: LogLinesQuery,
 ) -> Result<Option<TenantFragment>, Error> {
-    let LogqlExpr::Log(mut log) = parse_checked(&query.query).map_err(unreadable)? else {
-        return Err(unreadable("it has no lines"));
+    let LogqlExpr::Log(mut log) = parse_checked(&query.query).map_err(invalid_fragment)? else {
+        return Err(invalid_fragment("expected a log query"));
     };
-    let Some(matchers) = matchers(tenant, &log.matchers) else { return Ok(None) };
+    let Some(matchers) = rewrite_matchers(tenant, &log.matchers) else { return Ok(None) };
     log.matchers = matchers;
-    make_label(tenant, &mut log);
+    insert_tenant_stage(tenant, &mut log);
     query.query = LogqlExpr::Log(log).to_string();
-    query.from = query.from.map(|from| place_for(place, from));
-    Ok(Some(TenantFragment { body: FragmentBody::LogLines(query), label: Label::Sets }))
+    query.cursor = query.cursor.map(|from| cursor_for_tenant(tenant_index, from));
+    Ok(Some(TenantFragment { body: FragmentBody::LogLines(query), labeling: TenantLabeling::LabelSets }))
 }
 
 /// Converts a cursor over the lines of all tenants into a cursor for one tenant. Lines with the same
 /// timestamp and stream labels are ordered by tenant index.
-fn place_for(place: usize, from: LogPlace) -> LogPlace {
-    let last = (1_u64 << PLACE_SHIFT) - 1;
-    let before = match (place as u64).cmp(&(from.before >> PLACE_SHIFT)) {
-        std::cmp::Ordering::Less => last,
-        std::cmp::Ordering::Equal => from.before & last,
+fn cursor_for_tenant(tenant_index: usize, from: LogCursor) -> LogCursor {
+    let mask = (1_u64 << TENANT_INDEX_SHIFT) - 1;
+    let before = match (tenant_index as u64).cmp(&(from.preceding_lines >> TENANT_INDEX_SHIFT)) {
+        std::cmp::Ordering::Less => mask,
+        std::cmp::Ordering::Equal => from.preceding_lines & mask,
         std::cmp::Ordering::Greater => 0,
     };
-    LogPlace { before, ..from }
+    LogCursor { preceding_lines: before, ..from }
 }
 
 /// Inserts a `label_format` stage that sets the tenant label for all later stages. Leading filter and `drop`
 /// stages that do not mention the label stay in front of it, where they run faster.
-fn make_label(tenant: &Tenant, log: &mut LogExpr) {
-    let is_before = |stage: &&Stage| {
+fn insert_tenant_stage(tenant: &Tenant, log: &mut LogExpr) {
+    let can_precede = |stage: &&Stage| {
         matches!(stage, Stage::Line(_) | Stage::Label(_) | Stage::Drop(_))
-            && !names_tenant(&stage.to_string())
+            && !mentions_tenant_label(&stage.to_string())
     };
-    let at = log.stages.iter().take_while(is_before).count();
-    let stored =
-        LabelFormat { label: STORED_LABEL.to_owned(), value: LabelValue::Rename(TENANT_LABEL.to_owned()) };
-    let own = LabelFormat {
+    let index = log.stages.iter().take_while(can_precede).count();
+    let rename_stored = LabelFormat {
+        label: STORED_TENANT_LABEL.to_owned(),
+        value: LabelValue::Rename(TENANT_LABEL.to_owned()),
+    };
+    let set_tenant = LabelFormat {
         label: TENANT_LABEL.to_owned(),
         value: LabelValue::Template(tenant.as_str().to_owned()),
     };
-    log.stages.insert(at, Stage::LabelFormat(vec![stored, own]));
+    log.stages.insert(index, Stage::LabelFormat(vec![rename_stored, set_tenant]));
 }
 
 /// Returns whether `text` contains [`TENANT_LABEL`], which is also a substring of [`STORED_TENANT_LABEL`].
-fn names_tenant(text: &str) -> bool {
+fn mentions_tenant_label(text: &str) -> bool {
     text.contains(TENANT_LABEL)
 }
 
-fn log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<TenantFragment>, Error> {
-    let LogqlExpr::Metric(MetricExpr::Range(mut range)) = parse_checked(&query.query).map_err(unreadable)?
+fn rewrite_log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<TenantFragment>, Error> {
+    let LogqlExpr::Metric(MetricExpr::Range(mut range)) =
+        parse_checked(&query.query).map_err(invalid_fragment)?
     else {
-        return Err(unreadable("it has no range"));
+        return Err(invalid_fragment("expected a range aggregation"));
     };
-    let Some(matchers) = matchers(tenant, &range.log.matchers) else { return Ok(None) };
-    let around = query.groups.iter().map(|(without, labels)| (*without, labels));
-    let own = range.grouping.iter().map(|groups| (groups.without, &groups.labels));
-    let groupings: Vec<(bool, &Vec<String>)> = own.chain(around).collect();
-    let may_have =
-        |(without, labels): &(bool, &Vec<String>)| *without || labels.iter().any(|label| names_tenant(label));
-    let is_answered = range.op != RangeOp::Absent && !query.by_names && groupings.iter().all(may_have);
+    let Some(matchers) = rewrite_matchers(tenant, &range.log.matchers) else { return Ok(None) };
+    let outer = query.groups.iter().map(|(without, labels)| (*without, labels));
+    let inner = range.grouping.iter().map(|groups| (groups.without, &groups.labels));
+    let groupings: Vec<(bool, &Vec<String>)> = inner.chain(outer).collect();
+    let may_keep_tenant = |(without, labels): &(bool, &Vec<String>)| {
+        *without || labels.iter().any(|label| mentions_tenant_label(label))
+    };
+    let is_in_result =
+        range.op != RangeOp::Absent && !query.by_names && groupings.iter().all(may_keep_tenant);
     // Templates may read any label.
-    let is_seen = |stage: &Stage| {
-        matches!(stage, Stage::LineFormat(_) | Stage::LabelFormat(_)) || names_tenant(&stage.to_string())
+    let may_read_tenant = |stage: &Stage| {
+        matches!(stage, Stage::LineFormat(_) | Stage::LabelFormat(_))
+            || mentions_tenant_label(&stage.to_string())
     };
-    let is_unwrapped = range.unwrap.as_ref().is_some_and(|unwrap| names_tenant(&format!("{unwrap:?}")));
-    let is_needed = is_answered || is_unwrapped || range.log.stages.iter().any(is_seen);
+    let is_unwrapped =
+        range.unwrap.as_ref().is_some_and(|unwrap| mentions_tenant_label(&format!("{unwrap:?}")));
+    let is_needed = is_in_result || is_unwrapped || range.log.stages.iter().any(may_read_tenant);
     range.log.matchers = matchers;
     // Skip the stage if nothing uses the label, so that the aggregation is as fast as for a single tenant.
     if is_needed {
-        make_label(tenant, &mut range.log);
+        insert_tenant_stage(tenant, &mut range.log);
     }
     query.query = range.to_string();
-    Ok(Some(TenantFragment { body: FragmentBody::LogSeries(query), label: Label::Nothing }))
+    Ok(Some(TenantFragment { body: FragmentBody::LogSeries(query), labeling: TenantLabeling::Unchanged }))
 }
 
-fn log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<TenantFragment> {
-    query.matchers = alternatives(tenant, &query.matchers)?;
-    let label = match &mut query.detail {
-        StreamDetail::Counts | StreamDetail::Totals | StreamDetail::Labels => Label::Sets,
-        StreamDetail::Names => Label::Names,
+fn rewrite_log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<TenantFragment> {
+    query.matchers = rewrite_selectors(tenant, &query.matchers)?;
+    let labeling = match &mut query.detail {
+        StreamDetail::Counts | StreamDetail::Totals | StreamDetail::Labels => TenantLabeling::LabelSets,
+        StreamDetail::Names => TenantLabeling::LabelNames,
         StreamDetail::Sums(names) => {
             let is_named = names.iter().any(|name| name == TENANT_LABEL);
             names.retain(|name| name != TENANT_LABEL);
             names
                 .iter_mut()
-                .filter(|name| *name == STORED_LABEL)
+                .filter(|name| *name == STORED_TENANT_LABEL)
                 .for_each(|name| *name = TENANT_LABEL.into());
-            if is_named { Label::Sets } else { Label::Groups }
+            if is_named { TenantLabeling::LabelSets } else { TenantLabeling::Groups }
         }
         StreamDetail::Values(name) if name == TENANT_LABEL => {
             query.detail = StreamDetail::Names;
-            Label::Value
+            TenantLabeling::LabelValue
         }
         StreamDetail::Values(name) => {
-            if name == STORED_LABEL {
+            if name == STORED_TENANT_LABEL {
                 *name = TENANT_LABEL.to_owned();
             }
-            Label::Nothing
+            TenantLabeling::Unchanged
         }
     };
-    Some(TenantFragment { body: FragmentBody::LogStreams(query), label })
+    Some(TenantFragment { body: FragmentBody::LogStreams(query), labeling })
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use serde::Serialize;
 use tricord_fragment::trace::TraceqlSearch;
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Expr, Metric, MetricFunction, Series, Spans, Stage};
-use tricord_traceql::is_local;
-use tricord_traceql::metric::Fold;
-use tricord_traceql::search::{local_filter, required};
+use tricord_traceql::is_span_local;
+use tricord_traceql::metric::SpanAggregator;
+use tricord_traceql::search::{local_filter, trace_condition};
 
-use super::tree::{ExecutionSite, Step, step};
+use super::tree::{ExecutionSite, PlanStep, new_step};
 
 /// A read of spans on the data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -42,12 +42,12 @@ pub enum FullTraceReads {
 
 /// Builds the tree of a search.
 #[must_use]
-pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
-    let because_of = Reasons::of(stages).0;
+pub fn explain_search(stages: &[Stage], query: &TraceqlSearch) -> PlanStep<SpanRead> {
+    let because_of = FullTraceReasons::from_stages(stages).0;
     let read = SpanRead {
         start_ns: query.start_ns,
         end_ns: query.end_ns,
-        filter: required(stages).map(|filter| format!("{{ {filter} }}")),
+        filter: trace_condition(stages).map(|filter| format!("{{ {filter} }}")),
         whole_traces: match local_filter(stages) {
             Some(_) => FullTraceReads::Answered,
             None => FullTraceReads::Candidates,
@@ -55,33 +55,37 @@ pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
         because_of,
     };
     let newest = format!("newest {}", query.limit);
-    let pushed =
-        step(ExecutionSite::DataNodes, format!("{newest} of {}", query.query), None, vec![reading(read)]);
-    step(ExecutionSite::Proxy, format!("part 0: {newest} of all shards"), Some(0), vec![pushed])
+    let pushed = new_step(
+        ExecutionSite::DataNodes,
+        format!("{newest} of {}", query.query),
+        None,
+        vec![read_step(read)],
+    );
+    new_step(ExecutionSite::Proxy, format!("part 0: {newest} of all shards"), Some(0), vec![pushed])
 }
 
 /// Builds the tree of a metric query.
 #[must_use]
-pub fn series(series: &Series, grid: StepGrid) -> Step<SpanRead> {
-    let root = of_series(series, grid, &mut 0);
-    root.unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {series}"), None, vec![]))
+pub fn explain_metric_query(series: &Series, grid: StepGrid) -> PlanStep<SpanRead> {
+    let root = explain_series(series, grid, &mut 0);
+    root.unwrap_or_else(|| new_step(ExecutionSite::Proxy, format!("constant {series}"), None, vec![]))
 }
 
-fn reading(read: SpanRead) -> Step<SpanRead> {
-    Step { read: Some(read), ..step(ExecutionSite::DataNodes, "read spans".to_owned(), None, vec![]) }
+fn read_step(read: SpanRead) -> PlanStep<SpanRead> {
+    PlanStep { read: Some(read), ..new_step(ExecutionSite::DataNodes, "read spans".to_owned(), None, vec![]) }
 }
 
 /// Returns the step for `series`, or `None` for a number literal. `next_id` is the id of the next subplan, in
 /// source order.
-fn of_series(series: &Series, grid: StepGrid, next: &mut usize) -> Option<Step<SpanRead>> {
-    let (does, inputs) = match series {
+fn explain_series(series: &Series, grid: StepGrid, next_id: &mut usize) -> Option<PlanStep<SpanRead>> {
+    let (description, inputs) = match series {
         Series::Number(_) => return None,
         Series::Of(metric) => {
-            let id = *next;
-            *next += 1;
-            return Some(of_metric(id, metric, grid));
+            let id = *next_id;
+            *next_id += 1;
+            return Some(explain_subplan(id, metric, grid));
         }
-        Series::Second(of, second) => (format!("… {second}"), vec![&**of]),
+        Series::Second(operand, second) => (format!("… {second}"), vec![&**operand]),
         Series::Binary(op, left, right) => {
             let side = |side: &Series| match side {
                 Series::Number(number) => number.to_string(),
@@ -90,47 +94,47 @@ fn of_series(series: &Series, grid: StepGrid, next: &mut usize) -> Option<Step<S
             (format!("{} {op} {}", side(left), side(right)), vec![&**left, &**right])
         }
     };
-    let steps = inputs.into_iter().filter_map(|input| of_series(input, grid, next)).collect();
-    Some(step(ExecutionSite::Proxy, does, None, steps))
+    let steps = inputs.into_iter().filter_map(|input| explain_series(input, grid, next_id)).collect();
+    Some(new_step(ExecutionSite::Proxy, description, None, steps))
 }
 
-fn of_metric(id: usize, metric: &Metric, grid: StepGrid) -> Step<SpanRead> {
-    let is_local = Fold::new(metric, grid, 0).is_local();
-    let mut reasons = Reasons::of(&metric.spans);
+fn explain_subplan(id: usize, metric: &Metric, grid: StepGrid) -> PlanStep<SpanRead> {
+    let is_local = SpanAggregator::new(metric, grid, 0).is_span_local();
+    let mut reasons = FullTraceReasons::from_stages(&metric.spans);
     let measured = match &metric.function {
         MetricFunction::Compare(_) => {
             reasons.add("compare()");
             None
         }
-        MetricFunction::SumOverTime(of)
-        | MetricFunction::AvgOverTime(of)
-        | MetricFunction::MinOverTime(of)
-        | MetricFunction::MaxOverTime(of)
-        | MetricFunction::QuantileOverTime(of, _)
-        | MetricFunction::HistogramOverTime(of) => Some(of),
+        MetricFunction::SumOverTime(operand)
+        | MetricFunction::AvgOverTime(operand)
+        | MetricFunction::MinOverTime(operand)
+        | MetricFunction::MaxOverTime(operand)
+        | MetricFunction::QuantileOverTime(operand, _)
+        | MetricFunction::HistogramOverTime(operand) => Some(operand),
         MetricFunction::Rate | MetricFunction::CountOverTime => None,
     };
     for attribute in metric.by.iter().chain(measured).filter(|attribute| attribute.is_of_trace()) {
         reasons.add(attribute);
     }
-    let time = |ns: i64| u64::try_from(ns).unwrap_or(0);
+    let clamp_ns = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let read = SpanRead {
-        start_ns: time(grid.after_ns()),
-        end_ns: time(grid.until_ns()),
-        filter: required(&metric.spans).map(|filter| format!("{{ {filter} }}")),
+        start_ns: clamp_ns(grid.after_ns()),
+        end_ns: clamp_ns(grid.until_ns()),
+        filter: trace_condition(&metric.spans).map(|filter| format!("{{ {filter} }}")),
         whole_traces: if is_local { FullTraceReads::None } else { FullTraceReads::Candidates },
         because_of: reasons.0,
     };
-    let pushed = step(ExecutionSite::DataNodes, metric.to_string(), None, vec![reading(read)]);
-    step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
+    let pushed = new_step(ExecutionSite::DataNodes, metric.to_string(), None, vec![read_step(read)]);
+    new_step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
 }
 
 /// The distinct parts of a query that cannot be evaluated on an individual span.
 #[derive(Default)]
-struct Reasons(Vec<String>);
+struct FullTraceReasons(Vec<String>);
 
-impl Reasons {
-    fn of(stages: &[Stage]) -> Self {
+impl FullTraceReasons {
+    fn from_stages(stages: &[Stage]) -> Self {
         let mut reasons = Self::default();
         reasons.add_stages(stages);
         reasons
@@ -144,10 +148,10 @@ impl Reasons {
     }
 
     fn add_stages(&mut self, stages: &[Stage]) {
-        for (place, stage) in stages.iter().enumerate() {
+        for (index, stage) in stages.iter().enumerate() {
             match stage {
                 // A later stage filters the span sets of the previous stages.
-                Stage::Spans(spans) if place > 0 => {
+                Stage::Spans(spans) if index > 0 => {
                     self.add("|");
                     self.add_spans(spans);
                 }
@@ -173,10 +177,13 @@ impl Reasons {
 
     fn add_expr(&mut self, expr: &Expr) {
         match expr {
-            expr if is_local(expr) => {}
+            expr if is_span_local(expr) => {}
             Expr::Value(_) => {}
             Expr::Attribute(attribute) => self.add(attribute),
-            Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, _) | Expr::OfOne(_, of) => self.add_expr(of),
+            Expr::Not(operand)
+            | Expr::Minus(operand)
+            | Expr::Exists(operand, _)
+            | Expr::OfOne(_, operand) => self.add_expr(operand),
             Expr::Binary(_, left, right) => {
                 self.add_expr(left);
                 self.add_expr(right);
@@ -192,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    fn shown(step: &Step<SpanRead>, depth: usize, out: &mut Vec<String>) {
+    fn format_tree(step: &PlanStep<SpanRead>, depth: usize, out: &mut Vec<String>) {
         let read = step.read.as_ref().map(|read| {
             let filter = read.filter.as_deref().unwrap_or("any");
             format!(
@@ -203,20 +210,20 @@ mod tests {
                 read.because_of.join(" ")
             )
         });
-        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
+        let prefix = if step.at == ExecutionSite::Proxy { "" } else { "* " };
         out.push(
-            format!("{}{at}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default())
+            format!("{}{prefix}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default())
                 .trim_end()
                 .to_owned(),
         );
-        step.steps.iter().for_each(|step| shown(step, depth + 1, out));
+        step.steps.iter().for_each(|step| format_tree(step, depth + 1, out));
     }
 
     #[track_caller]
     fn check(text: &str, expected: &[&str]) {
         let grid = StepGrid::with_points(2000, 100, 10);
         let tree = match parse(text).unwrap().body {
-            Body::Series(found) => series(&found, grid),
+            Body::Series(expr) => explain_metric_query(&expr, grid),
             Body::Spans(stages) => {
                 let query = TraceqlSearch {
                     query: text.to_owned(),
@@ -225,16 +232,16 @@ mod tests {
                     limit: 7,
                     spans_per_set: 3,
                 };
-                traces(&stages, &query)
+                explain_search(&stages, &query)
             }
         };
         let mut out = Vec::new();
-        shown(&tree, 0, &mut out);
+        format_tree(&tree, 0, &mut out);
         assert_eq!(out, expected, "{text}");
     }
 
     #[test]
-    fn a_tree_tells_what_is_asked_of_spans_and_what_takes_their_traces() {
+    fn tree_shows_span_filters_and_reasons_for_full_trace_reads() {
         check(
             "{ .a = 1 } | select(name)",
             &[

@@ -3,16 +3,16 @@
 
 use parking_lot::Mutex;
 use serde::Serialize;
-use tricord_fragment::{Estimate, LabelQuery};
-use tricord_model::{Labels, Points};
+use tricord_fragment::{CostEstimate, LabelQuery};
+use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::ast::{BinaryOp, Expr, ExprKind, UnaryOp};
 use tricord_promql::eval::{EvalOptions, Sources, evaluate, evaluate_part};
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::storage::{Selection, Storage, StorageError};
-use tricord_promql::value::{Column, Grid};
+use tricord_promql::storage::{SelectRequest, Storage, StorageError};
+use tricord_promql::value::{EvalGrid, SeriesColumn};
 
-use super::explain::{describe, merge};
-use super::promql::{Plan, Subplan};
+use super::explain::{describe_merge, describe_subplan};
+use super::promql::{PromqlPlan, Subplan};
 
 /// Where a step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -26,7 +26,7 @@ pub enum ExecutionSite {
 
 /// One operation of a plan, with its inputs. `R` describes a read, and defaults to a read of samples.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Step<R = Read> {
+pub struct PlanStep<R = SampleRead> {
     /// Where the step runs.
     pub at: ExecutionSite,
     /// A description of the operation, in the syntax of the query language if possible.
@@ -39,19 +39,19 @@ pub struct Step<R = Read> {
     pub read: Option<R>,
     /// The steps that provide the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub steps: Vec<Step<R>>,
+    pub steps: Vec<PlanStep<R>>,
 }
 
 /// A read of samples on the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Read {
+pub struct SampleRead {
     /// The start of the range in milliseconds, inclusive.
     pub from_ms: i64,
     /// The end of the range in milliseconds, inclusive.
     pub until_ms: i64,
     /// The cost of the read, estimated from the index.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub estimated: Option<Estimate>,
+    pub estimated: Option<CostEstimate>,
     /// The selection that is sent to the data nodes for the estimate.
     #[serde(skip)]
     pub query: LabelQuery,
@@ -59,32 +59,37 @@ pub struct Read {
 
 /// Builds the tree of a PromQL plan that is evaluated over `grid`.
 #[must_use]
-pub fn tree(plan: &Plan, grid: Grid, options: &EvalOptions) -> Step {
-    let builder = Builder { plan, options };
+pub fn build_tree(plan: &PromqlPlan, grid: EvalGrid, options: &EvalOptions) -> PlanStep {
+    let builder = TreeBuilder { plan, options };
     let mut root = builder
-        .step(&plan.rest)
-        .unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {}", plan.rest), None, vec![]));
+        .expr_step(&plan.rest)
+        .unwrap_or_else(|| new_step(ExecutionSite::Proxy, format!("constant {}", plan.rest), None, vec![]));
     root.steps.extend(builder.raw_reads(grid));
     root
 }
 
-pub(super) fn step<R>(at: ExecutionSite, does: String, part: Option<usize>, steps: Vec<Step<R>>) -> Step<R> {
-    Step { at, does, part, read: None, steps }
+pub(super) fn new_step<R>(
+    site: ExecutionSite,
+    description: String,
+    part: Option<usize>,
+    steps: Vec<PlanStep<R>>,
+) -> PlanStep<R> {
+    PlanStep { at: site, does: description, part, read: None, steps }
 }
 
-struct Builder<'a> {
-    plan: &'a Plan,
+struct TreeBuilder<'a> {
+    plan: &'a PromqlPlan,
     options: &'a EvalOptions,
 }
 
-impl Builder<'_> {
+impl TreeBuilder<'_> {
     /// Returns the step for `expr`, or `None` for a literal.
-    fn step(&self, expr: &Expr) -> Option<Step> {
-        let (does, inputs): (String, Vec<&Expr>) = match &expr.kind {
+    fn expr_step(&self, expr: &Expr) -> Option<PlanStep> {
+        let (description, inputs): (String, Vec<&Expr>) = match &expr.kind {
             ExprKind::Number(_) | ExprKind::String(_) => return None,
-            ExprKind::Paren(inner) => return self.step(inner),
+            ExprKind::Paren(inner) => return self.expr_step(inner),
             ExprKind::Remote(remote) => {
-                return self.plan.parts.get(remote.id).map(|p| self.part(remote.id, p));
+                return self.plan.subplans.get(remote.id).map(|subplan| self.subplan(remote.id, subplan));
             }
             ExprKind::Unary(op, inner) => {
                 (if *op == UnaryOp::Minus { "unary -" } else { "unary +" }.to_owned(), vec![inner])
@@ -93,57 +98,63 @@ impl Builder<'_> {
                 let literal =
                     |side: &Expr| matches!(side.kind, ExprKind::Number(_)).then(|| side.to_string());
                 (
-                    operator(binary.op, literal(&binary.lhs), literal(&binary.rhs)),
+                    format_binary(binary.op, literal(&binary.lhs), literal(&binary.rhs)),
                     vec![&binary.lhs, &binary.rhs],
                 )
             }
             ExprKind::Aggregate(aggregate) => {
-                let word = if aggregate.grouping.without { "without" } else { "by" };
+                let keyword = if aggregate.grouping.without { "without" } else { "by" };
                 let labels = aggregate.grouping.labels.join(", ");
                 let inputs = aggregate.param.iter().chain([&aggregate.expr]).collect();
-                (format!("{} {word} ({labels})", aggregate.op.as_str()), inputs)
+                (format!("{} {keyword} ({labels})", aggregate.op.as_str()), inputs)
             }
             ExprKind::Call(call) => {
-                let shown = |arg: &Expr| match arg.kind {
+                let format_arg = |arg: &Expr| match arg.kind {
                     ExprKind::Number(_) | ExprKind::String(_) => arg.to_string(),
                     _ => "…".to_owned(),
                 };
-                let args: Vec<_> = call.args.iter().map(shown).collect();
+                let args: Vec<_> = call.args.iter().map(format_arg).collect();
                 (format!("{}({})", call.func.as_str(), args.join(", ")), call.args.iter().collect())
             }
             ExprKind::Subquery(subquery) => ("subquery".to_owned(), vec![&subquery.expr]),
             ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => {
-                return Some(step(ExecutionSite::Proxy, format!("select {expr}"), None, vec![]));
+                return Some(new_step(ExecutionSite::Proxy, format!("select {expr}"), None, vec![]));
             }
         };
-        let steps = inputs.into_iter().filter_map(|input| self.step(input)).collect();
-        Some(step(ExecutionSite::Proxy, does, None, steps))
+        let steps = inputs.into_iter().filter_map(|input| self.expr_step(input)).collect();
+        Some(new_step(ExecutionSite::Proxy, description, None, steps))
     }
 
     /// Returns the merge step of a subplan, with the data nodes' work and reads below it.
-    fn part(&self, id: usize, part: &Subplan) -> Step {
-        let pushed = step(ExecutionSite::DataNodes, describe(part), None, self.reads(part));
-        step(ExecutionSite::Proxy, format!("part {id}: {}", merge(part)), Some(id), vec![pushed])
+    fn subplan(&self, id: usize, subplan: &Subplan) -> PlanStep {
+        let pushed =
+            new_step(ExecutionSite::DataNodes, describe_subplan(subplan), None, self.subplan_reads(subplan));
+        new_step(
+            ExecutionSite::Proxy,
+            format!("part {id}: {}", describe_merge(subplan)),
+            Some(id),
+            vec![pushed],
+        )
     }
 
     /// Finds the reads of a subplan by running the evaluator without data and recording its selections.
-    fn reads(&self, part: &Subplan) -> Vec<Step> {
-        let Ok(expr) = parse(&part.fragment.expr, &ParserOptions::default()) else { return vec![] };
-        let recorder = Recorder::default();
+    fn subplan_reads(&self, subplan: &Subplan) -> Vec<PlanStep> {
+        let Ok(expr) = parse(&subplan.fragment.expr, &ParserOptions::default()) else { return vec![] };
+        let recorder = SelectionRecorder::default();
         // Only the recorded selections matter, not the result or an error.
-        let _ = evaluate_part(&expr, part.fragment.grid, &recorder, &EmptySources, self.options);
+        let _ = evaluate_part(&expr, subplan.fragment.grid, &recorder, &EmptySources, self.options);
         recorder.into_steps()
     }
 
     /// Returns the reads of the selectors that were not pushed down.
-    fn raw_reads(&self, grid: Grid) -> Vec<Step> {
-        let recorder = Recorder::default();
+    fn raw_reads(&self, grid: EvalGrid) -> Vec<PlanStep> {
+        let recorder = SelectionRecorder::default();
         let _ = evaluate(&self.plan.rest, grid, &recorder, &EmptySources, self.options);
         recorder.into_steps()
     }
 }
 
-fn operator(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
+fn format_binary(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
     let (lhs, rhs) = (lhs.unwrap_or_else(|| "…".to_owned()), rhs.unwrap_or_else(|| "…".to_owned()));
     format!("{lhs} {} {rhs}", op.as_str())
 }
@@ -152,53 +163,58 @@ fn operator(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
 struct EmptySources;
 
 impl Sources for EmptySources {
-    fn columns(&self, _id: usize) -> Option<&[Column]> {
+    fn columns(&self, _id: usize) -> Option<&[SeriesColumn]> {
         Some(&[])
     }
 }
 
 /// Empty storage that records the distinct selections made on it.
 #[derive(Default)]
-struct Recorder(Mutex<Vec<LabelQuery>>);
+struct SelectionRecorder(Mutex<Vec<LabelQuery>>);
 
-impl Storage for Recorder {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
+impl Storage for SelectionRecorder {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
         let query = LabelQuery {
             matchers: vec![selection.matchers.to_vec()],
             start_ms: selection.after_ms.saturating_add(1),
             end_ms: selection.until_ms,
             limit: 0,
         };
-        let mut known = self.0.lock();
-        if !known.contains(&query) {
-            known.push(query);
+        let mut queries = self.0.lock();
+        if !queries.contains(&query) {
+            queries.push(query);
         }
         Ok(vec![])
     }
 }
 
-impl Recorder {
-    fn into_steps(self) -> Vec<Step> {
+impl SelectionRecorder {
+    fn into_steps(self) -> Vec<PlanStep> {
         let read = |query: LabelQuery| {
             let matchers: Vec<_> = query.matchers.iter().flatten().map(ToString::to_string).collect();
             let (from_ms, until_ms) = (query.start_ms, query.end_ms);
-            let read = Read { from_ms, until_ms, estimated: None, query };
-            Step {
+            let read = SampleRead { from_ms, until_ms, estimated: None, query };
+            PlanStep {
                 read: Some(read),
-                ..step(ExecutionSite::DataNodes, format!("read {{{}}}", matchers.join(", ")), None, vec![])
+                ..new_step(
+                    ExecutionSite::DataNodes,
+                    format!("read {{{}}}", matchers.join(", ")),
+                    None,
+                    vec![],
+                )
             }
         };
         self.0.into_inner().into_iter().map(read).collect()
     }
 }
 
-impl<R> Step<R> {
+impl<R> PlanStep<R> {
     /// Returns the description of what the data nodes run for a subplan.
     #[must_use]
-    pub fn pushed(&self, part: usize) -> Option<&str> {
-        match self.part == Some(part) {
+    pub fn pushed_down_description(&self, subplan_id: usize) -> Option<&str> {
+        match self.part == Some(subplan_id) {
             true => self.steps.first().map(|pushed| pushed.does.as_str()),
-            false => self.steps.iter().find_map(|step| step.pushed(part)),
+            false => self.steps.iter().find_map(|step| step.pushed_down_description(subplan_id)),
         }
     }
 
@@ -216,25 +232,25 @@ mod tests {
     use super::super::promql::plan;
     use super::*;
 
-    fn lines(step: &Step, depth: usize, out: &mut Vec<String>) {
+    fn format_tree(step: &PlanStep, depth: usize, out: &mut Vec<String>) {
         let range = step.read.as_ref().map(|r| format!(" {}..{}", r.from_ms, r.until_ms)).unwrap_or_default();
-        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
-        out.push(format!("{}{at}{}{range}", "  ".repeat(depth), step.does));
-        step.steps.iter().for_each(|step| lines(step, depth + 1, out));
+        let prefix = if step.at == ExecutionSite::Proxy { "" } else { "* " };
+        out.push(format!("{}{prefix}{}{range}", "  ".repeat(depth), step.does));
+        step.steps.iter().for_each(|step| format_tree(step, depth + 1, out));
     }
 
     #[track_caller]
     fn check(query: &str, expected: &[&str]) {
-        let grid = Grid { start_ms: 600_000, end_ms: 900_000, step_ms: 60_000 };
+        let grid = EvalGrid { start_ms: 600_000, end_ms: 900_000, step_ms: 60_000 };
         let expr = parse(query, &ParserOptions::default()).unwrap();
         let options = EvalOptions::new(grid);
         let mut out = Vec::new();
-        lines(&tree(&plan(&expr, grid, &options).unwrap(), grid, &options), 0, &mut out);
+        format_tree(&build_tree(&plan(&expr, grid, &options).unwrap(), grid, &options), 0, &mut out);
         assert_eq!(out, expected, "{query}");
     }
 
     #[test]
-    fn a_tree_tells_what_runs_where_and_what_is_read() {
+    fn tree_shows_execution_sites_and_reads() {
         check(
             "sum by (job) (rate(m{a=\"b\"}[5m])) > 1",
             &[

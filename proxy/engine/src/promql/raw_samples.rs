@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tricord_model::{Labels, Matcher, Points};
-use tricord_promql::storage::{Selection, Storage, StorageError};
+use tricord_model::{Labels, Matcher, SeriesPoints};
+use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 
 use crate::error::{TOO_MANY_SAMPLES, TOO_MANY_SAMPLES_HINT};
 
@@ -19,61 +19,61 @@ pub(super) struct PendingSelection {
     pub(super) until_ms: i64,
 }
 
-type Series = Arc<Vec<(Labels, Points)>>;
+type SharedSeries = Arc<Vec<(Labels, SeriesPoints)>>;
 
 /// The samples fetched so far, and the selections that missed the cache.
 #[derive(Debug, Default)]
 pub(super) struct RawSampleCache {
-    known: Vec<(PendingSelection, Series)>,
-    wanted: Mutex<Vec<PendingSelection>>,
+    entries: Vec<(PendingSelection, SharedSeries)>,
+    misses: Mutex<Vec<PendingSelection>>,
 }
 
 impl Clone for RawSampleCache {
     fn clone(&self) -> Self {
-        Self { known: self.known.clone(), wanted: Mutex::default() }
+        Self { entries: self.entries.clone(), misses: Mutex::default() }
     }
 }
 
 impl RawSampleCache {
     /// Returns the selections that missed the cache since the last call.
-    pub(super) fn take_wanted(&self) -> Vec<PendingSelection> {
-        std::mem::take(&mut self.wanted.lock())
+    pub(super) fn take_misses(&self) -> Vec<PendingSelection> {
+        std::mem::take(&mut self.misses.lock())
     }
 
     /// Returns whether the cache contains no series.
     pub(super) fn is_empty(&self) -> bool {
-        self.known.iter().all(|(_, series)| series.is_empty())
+        self.entries.iter().all(|(_, series)| series.is_empty())
     }
 
     /// Adds the samples of a selection.
-    pub(super) fn put(&mut self, wanted: PendingSelection, series: Vec<(Labels, Points)>) {
-        self.known.push((wanted, Arc::new(series)));
+    pub(super) fn insert(&mut self, key: PendingSelection, series: Vec<(Labels, SeriesPoints)>) {
+        self.entries.push((key, Arc::new(series)));
     }
 }
 
 impl Storage for RawSampleCache {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
-        let wanted = PendingSelection {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
+        let key = PendingSelection {
             matchers: selection.matchers.to_vec(),
             after_ms: selection.after_ms,
             until_ms: selection.until_ms,
         };
-        let Some((_, series)) = self.known.iter().find(|(known, _)| *known == wanted) else {
-            let mut missing = self.wanted.lock();
-            if !missing.contains(&wanted) {
-                missing.push(wanted);
+        let Some((_, series)) = self.entries.iter().find(|(cached, _)| *cached == key) else {
+            let mut misses = self.misses.lock();
+            if !misses.contains(&key) {
+                misses.push(key);
             }
             return Ok(vec![]);
         };
         let samples: usize = series.iter().map(|(_, points)| points.len()).sum();
         if samples as u64 > selection.max_samples {
-            let text = format!("{TOO_MANY_SAMPLES}: {TOO_MANY_SAMPLES_HINT}");
-            return Err(StorageError::Limit(text));
+            let message = format!("{TOO_MANY_SAMPLES}: {TOO_MANY_SAMPLES_HINT}");
+            return Err(StorageError::Limit(message));
         }
         Ok(series.to_vec())
     }
 
-    fn between(&self) {
+    fn yield_point(&self) {
         tricord_runtime::fair_scheduler::yield_if_throttled();
     }
 }

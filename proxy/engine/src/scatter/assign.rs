@@ -16,51 +16,51 @@ pub enum ReplicaSelection {
 
 /// The shards assigned to each node, with their epochs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Assignment {
+pub(crate) struct ReplicaAssignment {
     pub(crate) by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>>,
     /// Shards that have no untried replica.
-    pub(crate) nobody: Vec<ShardId>,
+    pub(crate) unassigned: Vec<ShardId>,
 }
 
 /// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank
 /// last but remain candidates, because the map may be outdated and a call is cheap. `rotation` varies the
 /// choice among equal candidates from query to query.
-pub(crate) fn assign(
+pub(crate) fn assign_replicas(
     map: &ShardMap,
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
-    local: &dyn Fn(NodeId) -> bool,
-    spread: ReplicaSelection,
-    turn: u64,
-) -> Assignment {
+    is_local: &dyn Fn(NodeId) -> bool,
+    selection: ReplicaSelection,
+    rotation: u64,
+) -> ReplicaAssignment {
     let alive: BTreeSet<NodeId> = map.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
     let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
-    if spread == ReplicaSelection::Few {
-        load = coverage(map, shards, tried);
+    if selection == ReplicaSelection::Few {
+        load = count_coverage(map, shards, tried);
     }
-    let mut assignment = Assignment::default();
+    let mut assignment = ReplicaAssignment::default();
     for shard in shards {
         let Some(config) = map.shard(*shard) else {
-            assignment.nobody.push(*shard);
+            assignment.unassigned.push(*shard);
             continue;
         };
         let mut candidates = config.in_sync.iter().filter(|node| !tried.contains(&(*shard, **node)));
         let rank = |node: &&NodeId| {
             let count = load.get(node).copied().unwrap_or(0);
-            let rank = match spread {
+            let rank = match selection {
                 ReplicaSelection::Even => count,
                 ReplicaSelection::Few => usize::MAX - count,
             };
-            let turned = node.0.wrapping_sub(1).wrapping_add(turn) % map.nodes.len().max(1) as u64;
-            (!alive.contains(node), rank, !local(**node), turned, node.0)
+            let rotated = node.0.wrapping_sub(1).wrapping_add(rotation) % map.nodes.len().max(1) as u64;
+            (!alive.contains(node), rank, !is_local(**node), rotated, node.0)
         };
         // Skip ranking if there is only one replica, because `is_local` takes a lock.
         let best = if config.in_sync.len() > 1 { candidates.min_by_key(rank) } else { candidates.next() };
         let Some(node) = best else {
-            assignment.nobody.push(*shard);
+            assignment.unassigned.push(*shard);
             continue;
         };
-        if spread == ReplicaSelection::Even {
+        if selection == ReplicaSelection::Even {
             *load.entry(*node).or_default() += 1;
         }
         assignment.by_node.entry(*node).or_default().push((*shard, config.epoch));
@@ -69,7 +69,7 @@ pub(crate) fn assign(
 }
 
 /// Returns how many of `shards` each node could serve.
-fn coverage(
+fn count_coverage(
     map: &ShardMap,
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
@@ -89,9 +89,9 @@ mod tests {
 
     use super::*;
 
-    fn map(in_sync: &[&[u64]], dead: &[u64]) -> ShardMap {
-        let shards = in_sync.iter().enumerate().map(|(at, nodes)| ShardConfig {
-            shard: ShardId(at as u32),
+    fn shard_map(in_sync: &[&[u64]], dead: &[u64]) -> ShardMap {
+        let shards = in_sync.iter().enumerate().map(|(index, nodes)| ShardConfig {
+            shard: ShardId(index as u32),
             epoch: Epoch(7),
             primary: nodes.first().map(|node| NodeId(*node)),
             in_sync: nodes.iter().map(|node| NodeId(*node)).collect(),
@@ -115,13 +115,13 @@ mod tests {
         map: &ShardMap,
         tried: &[(u32, u64)],
         local: Option<u64>,
-        spread: ReplicaSelection,
+        selection: ReplicaSelection,
         expected: &str,
     ) {
         let shards: Vec<_> = map.shards.iter().map(|config| config.shard).collect();
         let tried = tried.iter().map(|(shard, node)| (ShardId(*shard), NodeId(*node))).collect();
-        let got = assign(map, &shards, &tried, &|node| Some(node.0) == local, spread, 0);
-        let mut text: Vec<String> = got
+        let actual = assign_replicas(map, &shards, &tried, &|node| Some(node.0) == local, selection, 0);
+        let mut text: Vec<String> = actual
             .by_node
             .iter()
             .map(|(node, shards)| {
@@ -129,24 +129,33 @@ mod tests {
                 format!("{node}:{}", shards.join(","))
             })
             .collect();
-        if !got.nobody.is_empty() {
-            text.push(format!("nobody:{:?}", got.nobody.iter().map(|shard| shard.0).collect::<Vec<_>>()));
+        if !actual.unassigned.is_empty() {
+            text.push(format!(
+                "unassigned:{:?}",
+                actual.unassigned.iter().map(|shard| shard.0).collect::<Vec<_>>()
+            ));
         }
         assert_eq!(text.join(" "), expected);
     }
 
     #[test]
-    fn work_is_spread_and_lookups_are_not() {
+    fn even_spreads_shards_and_few_concentrates_them() {
         let all: &[u64] = &[1, 2, 3];
-        check(&map(&[all; 6], &[]), &[], None, ReplicaSelection::Even, "1:0,3 2:1,4 3:2,5");
-        check(&map(&[all; 4], &[]), &[], Some(2), ReplicaSelection::Few, "2:0,1,2,3");
-        check(&map(&[&[1, 2], &[2, 3], &[2, 1]], &[]), &[], None, ReplicaSelection::Few, "2:0,1,2");
+        check(&shard_map(&[all; 6], &[]), &[], None, ReplicaSelection::Even, "1:0,3 2:1,4 3:2,5");
+        check(&shard_map(&[all; 4], &[]), &[], Some(2), ReplicaSelection::Few, "2:0,1,2,3");
+        check(&shard_map(&[&[1, 2], &[2, 3], &[2, 1]], &[]), &[], None, ReplicaSelection::Few, "2:0,1,2");
     }
 
     #[test]
-    fn the_dead_come_last_and_the_tried_never() {
-        check(&map(&[&[1, 2], &[1, 2]], &[1]), &[], None, ReplicaSelection::Even, "2:0,1");
-        check(&map(&[&[1]], &[1]), &[], None, ReplicaSelection::Even, "1:0");
-        check(&map(&[&[1, 2], &[1]], &[]), &[(0, 1), (1, 1)], None, ReplicaSelection::Even, "2:0 nobody:[1]");
+    fn ranks_dead_nodes_last_and_skips_tried_replicas() {
+        check(&shard_map(&[&[1, 2], &[1, 2]], &[1]), &[], None, ReplicaSelection::Even, "2:0,1");
+        check(&shard_map(&[&[1]], &[1]), &[], None, ReplicaSelection::Even, "1:0");
+        check(
+            &shard_map(&[&[1, 2], &[1]], &[]),
+            &[(0, 1), (1, 1)],
+            None,
+            ReplicaSelection::Even,
+            "2:0 unassigned:[1]",
+        );
     }
 }

@@ -10,11 +10,11 @@ use tricord_runtime::MemoryBudget;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
-use super::{CallReport, Job, Scatter};
-use crate::resources::{GrowingReservation, QueryResources, partial_bytes};
+use super::{CallReport, ScatterExecutor, ScatterJob};
+use crate::resources::{GrowingReservation, QueryResources, estimate_partial_bytes};
 
 /// Partials of at least this size are decoded in the blocking pool.
-const DECODE_ASIDE_BYTES: usize = 256 << 10;
+const MIN_BLOCKING_DECODE_BYTES: usize = 256 << 10;
 
 /// Maximum number of spans for which capacity is allocated before they arrive.
 const MAX_PREALLOCATED_SPANS: u64 = 1 << 20;
@@ -24,7 +24,7 @@ pub(super) struct NodeResponse {
     pub(super) partial: Partial,
     pub(super) report: CallReport,
     /// The memory reservation of the partial.
-    pub(super) held: QueryResources,
+    pub(super) resources: QueryResources,
 }
 
 /// A failed call to a data node.
@@ -34,19 +34,19 @@ pub(super) struct NodeFailure {
     pub(super) error: WireError,
     /// Whether this proxy ran out of memory for the response, in which case a retry on another node would not
     /// help.
-    pub(super) is_own: bool,
+    pub(super) is_out_of_memory: bool,
 }
 
-impl Scatter {
+impl ScatterExecutor {
     /// Runs the fragment on `node` for `shards`. With `allow_stale`, the response may omit the newest writes.
     pub(super) async fn call(
         &self,
-        job: &Job,
+        job: &ScatterJob,
         cluster_id: String,
         node: NodeId,
         shards: Vec<(ShardId, Epoch)>,
         fragment: Bytes,
-        may_be_behind: bool,
+        allow_stale: bool,
     ) -> Result<NodeResponse, NodeFailure> {
         let started = Instant::now();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
@@ -61,37 +61,39 @@ impl Scatter {
             timeout_ms: job.deadline.saturating_duration_since(started).as_millis().max(1) as u64,
             traceparent: tricord_telemetry::current_traceparent(),
             uncompressed: self.cluster.is_local(node),
-            may_be_behind,
+            may_be_behind: allow_stale,
             in_parts: true,
         };
-        let mut incoming = ResponseAssembler::new(&self.memory);
-        let answer = async {
+        let mut assembler = ResponseAssembler::new(&self.memory);
+        let response = async {
             let _permit = self.permits.acquire().await.map_err(WireError::internal)?;
-            self.collect(node, request, job.fragment.limits.max_bytes, &mut incoming).await
+            self.receive_response(node, request, job.fragment.limits.max_bytes, &mut assembler).await
         };
-        match answer.await {
+        match response.await {
             Ok(mut partial) => {
-                let (held, bytes) = (incoming.memory.held(), incoming.size);
-                let took = started.elapsed();
-                self.recent.note(took);
-                let report = self.report(node, ids, &mut partial, took, bytes);
-                Ok(NodeResponse { partial, report, held })
+                let (resources, bytes) = (assembler.memory.into_resources(), assembler.received_bytes);
+                let latency = started.elapsed();
+                self.latencies.record(latency);
+                let report = self.record_call(node, ids, &mut partial, latency, bytes);
+                Ok(NodeResponse { partial, report, resources })
             }
-            Err(error) => Err(NodeFailure { node, shards: ids, error, is_own: incoming.is_own }),
+            Err(error) => {
+                Err(NodeFailure { node, shards: ids, error, is_out_of_memory: assembler.is_out_of_memory })
+            }
         }
     }
 
     /// Records the latency and size of a response, and moves the statistics from `partial` into the returned
     /// report.
-    pub(super) fn report(
+    pub(super) fn record_call(
         &self,
         node: NodeId,
         shards: Vec<ShardId>,
         partial: &mut Partial,
-        took: Duration,
+        latency: Duration,
         bytes: u64,
     ) -> CallReport {
-        let micros = took.as_micros() as u64;
+        let micros = latency.as_micros() as u64;
         self.metrics.fragment_seconds.observe(micros as f64 / 1e6);
         self.metrics.partial_bytes.inc_by(bytes);
         CallReport { node, shards, stats: std::mem::take(&mut partial.stats), micros, bytes }
@@ -99,28 +101,28 @@ impl Scatter {
 
     /// Sends the request and assembles the response. A node in this process passes its buffers without
     /// copying.
-    async fn collect(
+    async fn receive_response(
         &self,
         node: NodeId,
         request: pb::ExecuteRequest,
         max_bytes: u64,
-        answer: &mut ResponseAssembler<'_>,
+        assembler: &mut ResponseAssembler<'_>,
     ) -> Result<Partial, WireError> {
         let client = self.cluster.data_node(node)?;
         let mut chunks = client.execute(request).await?;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
-            if answer.size + chunk.partial.len() as u64 > max_bytes {
-                let text = format!(
-                    "data node {node} answers with more than {max_bytes} bytes: aggregate more, ask for a shorter \
-                     range or a longer step, or raise the proxy's max_partial_bytes (a tenant's own \
+            if assembler.received_bytes + chunk.partial.len() as u64 > max_bytes {
+                let message = format!(
+                    "data node {node} returned more than {max_bytes} bytes; aggregate more, use a \
+                     shorter range or a longer step, or raise the proxy's max_partial_bytes (per-tenant \
                      limit: max-query-bytes)"
                 );
-                return Err(WireError::new(WireKind::Limit, text));
+                return Err(WireError::new(WireKind::Limit, message));
             }
-            answer.add(chunk).await?;
+            assembler.add(chunk).await?;
         }
-        answer.end().await
+        assembler.finish().await
     }
 }
 
@@ -128,90 +130,97 @@ impl Scatter {
 struct ResponseAssembler<'a> {
     memory: GrowingReservation<'a>,
     /// The chunks of the current, incomplete partial.
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     /// Total bytes received.
-    size: u64,
+    received_bytes: u64,
     partial: Option<Partial>,
     /// Estimated memory size of the decoded partial, in bytes.
-    held: u64,
+    decoded_bytes: u64,
     /// Whether a memory reservation failed.
-    is_own: bool,
+    is_out_of_memory: bool,
 }
 
 impl<'a> ResponseAssembler<'a> {
     fn new(memory: &'a MemoryBudget) -> Self {
         Self {
             memory: GrowingReservation::new(memory),
-            pieces: Vec::new(),
-            size: 0,
+            chunks: Vec::new(),
+            received_bytes: 0,
             partial: None,
-            held: 0,
-            is_own: false,
+            decoded_bytes: 0,
+            is_out_of_memory: false,
         }
     }
 
     async fn reserve(&mut self, bytes: u64) -> Result<(), WireError> {
         let reserved = self.memory.add(bytes).await;
-        self.is_own = reserved.is_err();
+        self.is_out_of_memory = reserved.is_err();
         reserved
     }
 
     async fn add(&mut self, chunk: pb::ExecuteChunk) -> Result<(), WireError> {
-        self.size += chunk.partial.len() as u64;
+        self.received_bytes += chunk.partial.len() as u64;
         self.reserve(chunk.partial.len() as u64).await?;
-        self.pieces.push(chunk.partial);
+        self.chunks.push(chunk.partial);
         if chunk.ends_partial { self.decode().await } else { Ok(()) }
     }
 
     /// Decodes the buffered chunks and appends the partial to the previous ones.
     async fn decode(&mut self) -> Result<(), WireError> {
-        let bytes = whole(std::mem::take(&mut self.pieces));
-        let inflated = Partial::inflated_len(&bytes);
-        self.reserve(inflated).await?;
-        let more = decode(bytes).await?;
-        self.held += partial_bytes(&more, inflated);
-        self.memory.settle(self.held);
-        match (&mut self.partial, more) {
-            (none @ None, mut first) => {
+        let bytes = concatenate(std::mem::take(&mut self.chunks));
+        let decompressed_len = Partial::decompressed_len(&bytes);
+        self.reserve(decompressed_len).await?;
+        let next = decode_partial(bytes).await?;
+        self.decoded_bytes += estimate_partial_bytes(&next, decompressed_len);
+        self.memory.shrink_to(self.decoded_bytes);
+        match (&mut self.partial, next) {
+            (slot @ None, mut first) => {
                 // Preallocate for the known span count, because reallocation briefly needs both the old and
                 // the new buffer.
                 if let (PartialBody::Spans(spans), false) = (&mut first.body, first.truncated) {
-                    let all = first.stats.spans.min(MAX_PREALLOCATED_SPANS) as usize;
-                    spans.reserve_exact(all.saturating_sub(spans.len()));
+                    let span_count = first.stats.spans.min(MAX_PREALLOCATED_SPANS) as usize;
+                    spans.reserve_exact(span_count.saturating_sub(spans.len()));
                 }
-                *none = Some(first);
+                *slot = Some(first);
             }
             (
                 Some(Partial { body: PartialBody::Spans(spans), .. }),
-                Partial { body: PartialBody::Spans(more), .. },
-            ) => spans.extend(more),
-            _ => return Err(WireError::internal("the parts of an answer are of different kinds")),
+                Partial { body: PartialBody::Spans(next_spans), .. },
+            ) => spans.extend(next_spans),
+            _ => {
+                return Err(WireError::internal(
+                    "data node returned several partials that cannot be combined",
+                ));
+            }
         }
         Ok(())
     }
 
     /// Returns the partial after the stream has ended. Older data nodes do not mark the last chunk of a
     /// partial.
-    async fn end(&mut self) -> Result<Partial, WireError> {
-        if !self.pieces.is_empty() || self.partial.is_none() {
+    async fn finish(&mut self) -> Result<Partial, WireError> {
+        if !self.chunks.is_empty() || self.partial.is_none() {
             self.decode().await?;
         }
-        self.partial.take().ok_or_else(|| WireError::internal("a data node answered nothing"))
+        self.partial.take().ok_or_else(|| WireError::internal("data node returned an empty response"))
     }
 }
 
 /// Concatenates chunks, and frees each as soon as it has been copied.
-fn whole(mut pieces: Vec<Bytes>) -> Bytes {
-    if pieces.len() <= 1 {
-        return pieces.pop().unwrap_or_default();
+fn concatenate(mut chunks: Vec<Bytes>) -> Bytes {
+    if chunks.len() <= 1 {
+        return chunks.pop().unwrap_or_default();
     }
-    let mut whole = Vec::with_capacity(pieces.iter().map(Bytes::len).sum());
-    pieces.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
-    whole.into()
+    let mut buffer = Vec::with_capacity(chunks.iter().map(Bytes::len).sum());
+    chunks.into_iter().for_each(|chunk| buffer.extend_from_slice(&chunk));
+    buffer.into()
 }
 
-async fn decode(bytes: Bytes) -> Result<Partial, WireError> {
-    let broken = |error: tricord_fragment::Error| WireError::new(WireKind::Internal, error.to_string());
-    let is_heavy = bytes.len() >= DECODE_ASIDE_BYTES;
-    tricord_runtime::blocking_when(is_heavy, move || Partial::decode_shared(bytes)).await.map_err(broken)
+async fn decode_partial(bytes: Bytes) -> Result<Partial, WireError> {
+    let to_wire_error =
+        |error: tricord_fragment::Error| WireError::new(WireKind::Internal, error.to_string());
+    let is_heavy = bytes.len() >= MIN_BLOCKING_DECODE_BYTES;
+    tricord_runtime::blocking_when(is_heavy, move || Partial::decode_shared(bytes))
+        .await
+        .map_err(to_wire_error)
 }

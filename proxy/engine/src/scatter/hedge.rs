@@ -15,30 +15,30 @@ use tricord_routing::ShardMap;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::call::{NodeFailure, NodeResponse};
-use super::{Job, Scatter, assign};
+use super::{ScatterExecutor, ScatterJob, assign};
 
 /// Number of calls that earn one hedge. If all nodes are slow, unlimited hedging would only add load.
 const CALLS_PER_HEDGE: i64 = 10;
 /// Maximum number of hedges that the budget accumulates.
-const MAX_SAVED: i64 = 32;
+const MAX_HEDGE_BURST: i64 = 32;
 
 /// Token bucket that limits hedges to a fraction of all calls.
 pub(super) struct HedgeBudget(AtomicI64);
 
 impl Default for HedgeBudget {
     fn default() -> Self {
-        Self(AtomicI64::new(MAX_SAVED * CALLS_PER_HEDGE))
+        Self(AtomicI64::new(MAX_HEDGE_BURST * CALLS_PER_HEDGE))
     }
 }
 
 impl HedgeBudget {
     fn credit(&self) {
-        if self.0.load(Ordering::Relaxed) < MAX_SAVED * CALLS_PER_HEDGE {
+        if self.0.load(Ordering::Relaxed) < MAX_HEDGE_BURST * CALLS_PER_HEDGE {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn spend(&self) -> bool {
+    fn try_spend(&self) -> bool {
         if self.0.fetch_sub(CALLS_PER_HEDGE, Ordering::Relaxed) >= CALLS_PER_HEDGE {
             return true;
         }
@@ -48,7 +48,7 @@ impl HedgeBudget {
 }
 
 /// Number of recent latencies that are kept.
-const RECENT: usize = 128;
+const MAX_LATENCY_SAMPLES: usize = 128;
 /// Minimum number of latencies from which the p95 is computed.
 const MIN_LATENCY_SAMPLES: usize = 32;
 /// Hedging earlier than this does not pay off.
@@ -57,79 +57,79 @@ const MIN_HEDGE_DELAY: Duration = Duration::from_millis(20);
 /// Tracks the p95 latency of recent calls.
 #[derive(Default)]
 pub(super) struct LatencyTracker {
-    taken: Mutex<VecDeque<Duration>>,
+    samples: Mutex<VecDeque<Duration>>,
     /// The p95 latency in microseconds, or 0 while there are too few samples.
     p95_us: AtomicU64,
 }
 
 impl LatencyTracker {
     /// Records the latency of a successful call.
-    pub(super) fn note(&self, took: Duration) {
-        let mut taken = self.taken.lock();
-        if taken.len() == RECENT {
-            taken.pop_front();
+    pub(super) fn record(&self, latency: Duration) {
+        let mut samples = self.samples.lock();
+        if samples.len() == MAX_LATENCY_SAMPLES {
+            samples.pop_front();
         }
-        taken.push_back(took);
-        if taken.len() < MIN_LATENCY_SAMPLES {
+        samples.push_back(latency);
+        if samples.len() < MIN_LATENCY_SAMPLES {
             return;
         }
-        let mut sorted: Vec<Duration> = taken.iter().copied().collect();
-        drop(taken);
-        let at = (sorted.len() * 95 / 100).min(sorted.len() - 1);
-        let (_, p95, _) = sorted.select_nth_unstable(at);
+        let mut sorted: Vec<Duration> = samples.iter().copied().collect();
+        drop(samples);
+        let index = (sorted.len() * 95 / 100).min(sorted.len() - 1);
+        let (_, p95, _) = sorted.select_nth_unstable(index);
         self.p95_us.store(u64::try_from(p95.as_micros()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
     }
 
     /// Returns the p95 latency, limited to between [`MIN_HEDGE_DELAY`] and `max_delay`. Returns `max_delay`
     /// while the p95 is unknown.
-    fn late_after(&self, most: Duration) -> Duration {
+    fn hedge_delay(&self, max_delay: Duration) -> Duration {
         match self.p95_us.load(Ordering::Relaxed) {
-            0 => most,
-            us => Duration::from_micros(us).max(MIN_HEDGE_DELAY).min(most),
+            0 => max_delay,
+            us => Duration::from_micros(us).max(MIN_HEDGE_DELAY).min(max_delay),
         }
     }
 }
 
-impl Scatter {
+impl ScatterExecutor {
     /// Calls `node` for `shards`, with hedging. Returns the node's response, or responses of other replicas
     /// that cover all of `shards`.
-    pub(super) async fn ask(
+    pub(super) async fn call_with_hedging(
         &self,
-        job: &Job,
+        job: &ScatterJob,
         map: Arc<ShardMap>,
         node: NodeId,
         shards: Vec<(ShardId, Epoch)>,
         fragment: Bytes,
     ) -> Result<Vec<NodeResponse>, NodeFailure> {
-        self.hedges.credit();
+        self.hedge_budget.credit();
         let cluster_id = map.cluster_id.clone();
         let mut first = pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
-        let mut gone = pin!(self.gone(node, &shards, job.deadline));
+        let mut replica_lost = pin!(self.wait_for_replica_loss(node, &shards, job.deadline));
         let slow = async {
             match self.config.hedge_after {
-                Some(most) => tokio::time::sleep(self.recent.late_after(most)).await,
+                Some(max_delay) => tokio::time::sleep(self.latencies.hedge_delay(max_delay)).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            answer = &mut first => return answer.map(|answer| vec![answer]),
-            () = &mut gone => return Err(refused(node, &shards)),
+            response = &mut first => return response.map(|response| vec![response]),
+            () = &mut replica_lost => return Err(replica_lost_failure(node, &shards)),
             () = slow => {}
         }
         let mut second = pin!(self.send_hedged(job, &map, node, &shards, fragment));
         tokio::select! {
             biased;
-            answer = &mut first => return answer.map(|answer| vec![answer]),
-            () = &mut gone => return Err(refused(node, &shards)),
-            answers = &mut second => if let Some(answers) = answers {
-                return Ok(answers);
+            response = &mut first => return response.map(|response| vec![response]),
+            () = &mut replica_lost => return Err(replica_lost_failure(node, &shards)),
+            responses = &mut second => if let Some(responses) = responses {
+                return Ok(responses);
             }
         }
         tokio::select! {
             biased;
-            answer = first => answer.map(|answer| vec![answer]),
-            () = gone => Err(refused(node, &shards)),
+            response = first => response.map(|response| vec![response]),
+            () = replica_lost => Err(replica_lost_failure(node, &shards)),
         }
     }
 
@@ -137,7 +137,7 @@ impl Scatter {
     /// budget is exhausted, or a call fails.
     async fn send_hedged(
         &self,
-        job: &Job,
+        job: &ScatterJob,
         map: &ShardMap,
         node: NodeId,
         shards: &[(ShardId, Epoch)],
@@ -145,9 +145,9 @@ impl Scatter {
     ) -> Option<Vec<NodeResponse>> {
         let tried: HashSet<(ShardId, NodeId)> = shards.iter().map(|(shard, _)| (*shard, node)).collect();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
-        let local = |node| self.cluster.is_local(node);
-        let assigned = assign::assign(map, &ids, &tried, &local, job.spread, 0);
-        if !assigned.nobody.is_empty() || !self.hedges.spend() {
+        let is_local = |node| self.cluster.is_local(node);
+        let assigned = assign::assign_replicas(map, &ids, &tried, &is_local, job.replica_selection, 0);
+        if !assigned.unassigned.is_empty() || !self.hedge_budget.try_spend() {
             return None;
         }
         self.metrics.hedges.inc();
@@ -159,8 +159,8 @@ impl Scatter {
 
     /// Completes when `node` is no longer a live in-sync replica of one of `shards`. A stopped or partitioned
     /// node may never respond.
-    async fn gone(&self, node: NodeId, shards: &[(ShardId, Epoch)], deadline: Instant) {
-        let counts = |map: &ShardMap| {
+    async fn wait_for_replica_loss(&self, node: NodeId, shards: &[(ShardId, Epoch)], deadline: Instant) {
+        let is_live_replica = |map: &ShardMap| {
             let alive = map.node(node).is_some_and(|info| info.alive);
             alive
                 && shards
@@ -169,22 +169,27 @@ impl Scatter {
         };
         // A node that was already dead or out of sync was chosen as the last resort, so do not abandon the
         // call.
-        if !counts(&self.cluster.map()) {
+        if !is_live_replica(&self.cluster.map()) {
             return std::future::pending().await;
         }
-        let left = deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(1);
-        if self.cluster.wait_for(left, |map| !counts(map)).await.is_err() {
+        let remaining = deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(1);
+        if self.cluster.wait_for(remaining, |map| !is_live_replica(map)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 }
 
-fn refused(node: NodeId, shards: &[(ShardId, Epoch)]) -> NodeFailure {
+fn replica_lost_failure(node: NodeId, shards: &[(ShardId, Epoch)]) -> NodeFailure {
     let error = WireError::new(
         WireKind::Unavailable,
-        format!("data node {node} left the cluster while it was asked"),
+        format!("data node {node} stopped being a live in-sync replica during the request"),
     );
-    NodeFailure { node, shards: shards.iter().map(|(shard, _)| *shard).collect(), error, is_own: false }
+    NodeFailure {
+        node,
+        shards: shards.iter().map(|(shard, _)| *shard).collect(),
+        error,
+        is_out_of_memory: false,
+    }
 }
 
 #[cfg(test)]
@@ -192,26 +197,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_is_what_one_call_in_twenty_is() {
-        let (recent, ms) = (LatencyTracker::default(), Duration::from_millis);
-        (0..31).for_each(|_| recent.note(ms(100)));
-        assert_eq!(recent.late_after(ms(2_000)), ms(2_000), "too few to judge by");
-        (0..1_000).for_each(|n| recent.note(ms(if n % 25 == 0 { 900 } else { 50 })));
-        assert_eq!(recent.late_after(ms(2_000)), ms(50));
-        (0..1_000).for_each(|n| recent.note(ms(if n % 10 == 0 { 900 } else { 1 })));
-        assert_eq!(recent.late_after(ms(2_000)), ms(900));
-        assert_eq!(recent.late_after(ms(300)), ms(300), "no later than told");
-        (0..1_000).for_each(|_| recent.note(ms(1)));
-        assert_eq!(recent.late_after(ms(2_000)), MIN_HEDGE_DELAY);
+    fn hedge_delay_follows_p95_latency() {
+        let (tracker, ms) = (LatencyTracker::default(), Duration::from_millis);
+        (0..31).for_each(|_| tracker.record(ms(100)));
+        assert_eq!(tracker.hedge_delay(ms(2_000)), ms(2_000), "too few samples for a p95");
+        (0..1_000).for_each(|n| tracker.record(ms(if n % 25 == 0 { 900 } else { 50 })));
+        assert_eq!(tracker.hedge_delay(ms(2_000)), ms(50));
+        (0..1_000).for_each(|n| tracker.record(ms(if n % 10 == 0 { 900 } else { 1 })));
+        assert_eq!(tracker.hedge_delay(ms(2_000)), ms(900));
+        assert_eq!(tracker.hedge_delay(ms(300)), ms(300), "should be capped at the maximum delay");
+        (0..1_000).for_each(|_| tracker.record(ms(1)));
+        assert_eq!(tracker.hedge_delay(ms(2_000)), MIN_HEDGE_DELAY);
     }
 
     #[test]
-    fn hedges_must_be_earned() {
-        let allowance = HedgeBudget::default();
-        let spent = (0..100).filter(|_| allowance.spend()).count();
-        assert_eq!(spent, MAX_SAVED as usize);
-        (0..CALLS_PER_HEDGE).for_each(|_| allowance.credit());
-        assert!(allowance.spend());
-        assert!(!allowance.spend());
+    fn calls_refill_the_hedge_budget() {
+        let budget = HedgeBudget::default();
+        let spent = (0..100).filter(|_| budget.try_spend()).count();
+        assert_eq!(spent, MAX_HEDGE_BURST as usize);
+        (0..CALLS_PER_HEDGE).for_each(|_| budget.credit());
+        assert!(budget.try_spend());
+        assert!(!budget.try_spend());
     }
 }

@@ -10,7 +10,7 @@ pub enum MissingReason {
     /// No live replica responded.
     NoReplica,
     /// The requested data is corrupt on all live replicas.
-    Damaged,
+    Corrupt,
     /// A replica without a lease responded, so the newest writes may be missing.
     PossiblyStale,
 }
@@ -19,7 +19,7 @@ pub enum MissingReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingShard {
     /// Why the shard is not covered completely.
-    pub why: MissingReason,
+    pub reason: MissingReason,
     /// The affected shard.
     pub shard: ShardId,
 }
@@ -27,29 +27,30 @@ pub struct MissingShard {
 impl MissingShard {
     /// Returns `shards` with their reasons, sorted by reason and then by shard.
     #[must_use]
-    pub(super) fn of(shards: Vec<ShardId>, damaged: &HashSet<ShardId>) -> Vec<Self> {
-        let why = |shard: &ShardId| {
-            if damaged.contains(shard) { MissingReason::Damaged } else { MissingReason::NoReplica }
+    pub(super) fn from_shards(shards: Vec<ShardId>, corrupt: &HashSet<ShardId>) -> Vec<Self> {
+        let reason_for = |shard: &ShardId| {
+            if corrupt.contains(shard) { MissingReason::Corrupt } else { MissingReason::NoReplica }
         };
-        let mut all: Vec<Self> = shards.into_iter().map(|shard| Self { why: why(&shard), shard }).collect();
-        all.sort_unstable();
-        all
+        let mut missing: Vec<Self> =
+            shards.into_iter().map(|shard| Self { reason: reason_for(&shard), shard }).collect();
+        missing.sort_unstable();
+        missing
     }
 
     /// Returns the shards that are missing entirely, ascending.
     #[must_use]
-    pub fn numbers(missing: &[Self]) -> Vec<ShardId> {
-        numbers(missing.iter().filter(|missing| missing.why != MissingReason::PossiblyStale))
+    pub fn unavailable_ids(missing: &[Self]) -> Vec<ShardId> {
+        sorted_ids(missing.iter().filter(|missing| missing.reason != MissingReason::PossiblyStale))
     }
 
     /// Returns the possibly stale shards, ascending.
     #[must_use]
-    pub fn behind(missing: &[Self]) -> Vec<ShardId> {
-        numbers(missing.iter().filter(|missing| missing.why == MissingReason::PossiblyStale))
+    pub fn stale_ids(missing: &[Self]) -> Vec<ShardId> {
+        sorted_ids(missing.iter().filter(|missing| missing.reason == MissingReason::PossiblyStale))
     }
 }
 
-fn numbers<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardId> {
+fn sorted_ids<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardId> {
     let mut shards: Vec<ShardId> = missing.map(|missing| missing.shard).collect();
     shards.sort_unstable();
     shards.dedup();
@@ -58,46 +59,49 @@ fn numbers<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardId> 
 
 impl From<ShardId> for MissingShard {
     fn from(shard: ShardId) -> Self {
-        Self { why: MissingReason::NoReplica, shard }
+        Self { reason: MissingReason::NoReplica, shard }
     }
 }
 
 /// Returns the warning or error message that names `missing`.
 #[must_use]
-pub fn missing_text(missing: &[MissingShard]) -> String {
-    let of = |why: MissingReason, one: &str, many: &str| {
-        let mut these: Vec<ShardId> =
-            missing.iter().filter(|missing| missing.why == why).map(|missing| missing.shard).collect();
-        these.sort_unstable();
-        these.dedup();
-        match these.as_slice() {
+pub fn describe_missing(missing: &[MissingShard]) -> String {
+    let describe = |reason: MissingReason, singular: &str, plural: &str| {
+        let mut shards: Vec<ShardId> =
+            missing.iter().filter(|missing| missing.reason == reason).map(|missing| missing.shard).collect();
+        shards.sort_unstable();
+        shards.dedup();
+        match shards.as_slice() {
             [] => None,
-            [shard] => Some(format!("shard {shard} {one}")),
-            _ => Some(format!("shards {} {many}", shard_numbers(&these))),
+            [shard] => Some(format!("shard {shard} {singular}")),
+            _ => Some(format!("shards {} {plural}", format_shards(&shards))),
         }
     };
-    let absent = of(MissingReason::NoReplica, "has no live replica", "have no live replica");
-    let damaged =
-        of(MissingReason::Damaged, "is damaged on its live replicas", "are damaged on their live replicas");
-    let lacks = "may lack the newest writes, as too few replicas are left";
-    let behind = of(MissingReason::PossiblyStale, lacks, lacks);
-    let texts: Vec<String> = absent.into_iter().chain(damaged).chain(behind).collect();
-    format!("partial answer: {}", texts.join(", "))
+    let absent = describe(MissingReason::NoReplica, "has no live replica", "have no live replica");
+    let corrupt = describe(
+        MissingReason::Corrupt,
+        "is corrupt on all live replicas",
+        "are corrupt on all live replicas",
+    );
+    let stale_text = "may be missing the newest writes because too few replicas are live";
+    let stale = describe(MissingReason::PossiblyStale, stale_text, stale_text);
+    let clauses: Vec<String> = absent.into_iter().chain(corrupt).chain(stale).collect();
+    format!("partial result: {}", clauses.join(", "))
 }
 
 /// Formats ascending shards with runs written as `0-63`, so that thousands of shards still fit in a header.
 #[must_use]
-pub fn shard_ranges(shards: &[ShardId], separator: &str) -> String {
-    let runs = shards.chunk_by(|one, next| one.0 + 1 == next.0);
-    let texts = runs.filter_map(|run| match run {
+pub fn format_shard_ranges(shards: &[ShardId], separator: &str) -> String {
+    let runs = shards.chunk_by(|previous, next| previous.0 + 1 == next.0);
+    let ranges = runs.filter_map(|run| match run {
         [] => None,
-        [one] => Some(one.to_string()),
+        [shard] => Some(shard.to_string()),
         [first, .., last] => Some(format!("{first}-{last}")),
     });
-    texts.collect::<Vec<_>>().join(separator)
+    ranges.collect::<Vec<_>>().join(separator)
 }
 
 /// Formats ascending shards for a message.
-pub(crate) fn shard_numbers(shards: &[ShardId]) -> String {
-    shard_ranges(shards, ", ")
+pub(crate) fn format_shards(shards: &[ShardId]) -> String {
+    format_shard_ranges(shards, ", ")
 }

@@ -20,40 +20,40 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
 /// The retry state of one fragment.
-pub(super) struct Progress {
+pub(super) struct RetryState {
     pub(super) waiting: Vec<ShardId>,
     pub(super) tried: HashSet<(ShardId, NodeId)>,
     /// Whether each shard gets its own request. Set after a batch has failed because of one of its shards.
-    pub(super) alone: bool,
+    pub(super) isolate_shards: bool,
     /// Shards for which a replica reported corrupt data.
-    pub(super) damaged: HashSet<ShardId>,
+    pub(super) corrupt: HashSet<ShardId>,
     /// Replicas that are reachable but responded with `NotServing`.
-    pub(super) held_back: HashSet<(ShardId, NodeId)>,
+    pub(super) not_serving: HashSet<(ShardId, NodeId)>,
     /// Replicas whose latest error was `StaleEpoch` or `NotServing`.
-    changing: HashSet<(ShardId, NodeId)>,
+    reconfiguring: HashSet<(ShardId, NodeId)>,
     /// Shards that can only be served by a stale read.
-    pub(super) forlorn: Vec<ShardId>,
+    pub(super) stale_only: Vec<ShardId>,
     /// The most recent error from a data node.
     pub(super) last_error: Option<WireError>,
-    began: Instant,
+    started: Instant,
     /// When a reconfiguration was first observed. This can be long after `started` if the fragment is slow.
-    changing_since: Option<Instant>,
+    reconfiguring_since: Option<Instant>,
     backoff: ExponentialBackoff,
 }
 
-impl Progress {
-    pub(super) fn new(waiting: Vec<ShardId>, began: Instant) -> Self {
+impl RetryState {
+    pub(super) fn new(waiting: Vec<ShardId>, started: Instant) -> Self {
         Self {
             waiting,
             tried: HashSet::new(),
-            alone: false,
-            damaged: HashSet::new(),
-            held_back: HashSet::new(),
-            changing: HashSet::new(),
-            forlorn: Vec::new(),
+            isolate_shards: false,
+            corrupt: HashSet::new(),
+            not_serving: HashSet::new(),
+            reconfiguring: HashSet::new(),
+            stale_only: Vec::new(),
             last_error: None,
-            began,
-            changing_since: None,
+            started,
+            reconfiguring_since: None,
             backoff: ExponentialBuilder::new()
                 .with_min_delay(INITIAL_BACKOFF)
                 .with_max_delay(MAX_BACKOFF)
@@ -65,13 +65,13 @@ impl Progress {
     /// Takes the shards to request next. Shards that can only be served by a stale read are moved to
     /// `stale_only`.
     pub(super) fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
-        if self.held_back.is_empty() {
+        if self.not_serving.is_empty() {
             return std::mem::take(&mut self.waiting);
         }
         let waiting = std::mem::take(&mut self.waiting).into_iter();
-        let (forlorn, waiting): (Vec<_>, Vec<_>) =
-            waiting.partition(|shard| stale_reads::is_forlorn(map, *shard, &self.held_back));
-        self.forlorn.extend(forlorn);
+        let (stale_only, waiting): (Vec<_>, Vec<_>) =
+            waiting.partition(|shard| stale_reads::needs_stale_read(map, *shard, &self.not_serving));
+        self.stale_only.extend(stale_only);
         waiting
     }
 
@@ -80,8 +80,8 @@ impl Progress {
         for replica in shards.iter().map(|shard| (*shard, node)) {
             self.tried.insert(replica);
             match error.kind {
-                WireKind::StaleEpoch | WireKind::NotServing => self.changing.insert(replica),
-                _ => self.changing.remove(&replica),
+                WireKind::StaleEpoch | WireKind::NotServing => self.reconfiguring.insert(replica),
+                _ => self.reconfiguring.remove(&replica),
             };
         }
         self.waiting.extend(shards);
@@ -93,15 +93,16 @@ impl Progress {
     pub(super) fn next_round(
         &mut self,
         map: &ShardMap,
-        retry_for: Duration,
+        retry_timeout: Duration,
         deadline: Instant,
         now: Instant,
     ) -> Option<Duration> {
-        let awaits_change = self.waiting.iter().any(|shard| self.is_changing(map, *shard)) && {
-            let since = *self.changing_since.get_or_insert(now);
-            now - since < retry_for.saturating_mul(RECONFIGURATION_WAIT_FACTOR).min((deadline - since) / 2)
+        let awaits_reconfiguration = self.waiting.iter().any(|shard| self.is_reconfiguring(map, *shard)) && {
+            let since = *self.reconfiguring_since.get_or_insert(now);
+            now - since
+                < retry_timeout.saturating_mul(RECONFIGURATION_WAIT_FACTOR).min((deadline - since) / 2)
         };
-        if now - self.began >= retry_for && !awaits_change || self.is_hopeless() {
+        if now - self.started >= retry_timeout && !awaits_reconfiguration || self.is_retry_futile() {
             return None;
         }
         self.tried.clear();
@@ -109,15 +110,16 @@ impl Progress {
     }
 
     /// Returns whether all in-sync replicas of `shard` are reachable but between two configurations.
-    fn is_changing(&self, map: &ShardMap, shard: ShardId) -> bool {
+    fn is_reconfiguring(&self, map: &ShardMap, shard: ShardId) -> bool {
         let in_sync = map.shard(shard).map_or(&[][..], |config| &config.in_sync);
-        !in_sync.is_empty() && in_sync.iter().all(|node| self.changing.contains(&(shard, *node)))
+        !in_sync.is_empty() && in_sync.iter().all(|node| self.reconfiguring.contains(&(shard, *node)))
     }
 
     /// Returns whether no shard is waiting, or the remaining failures are permanent.
-    fn is_hopeless(&self) -> bool {
-        let is_broken = self.last_error.as_ref().is_some_and(|error| error.kind == WireKind::Internal);
-        is_broken || self.waiting.iter().all(|shard| self.damaged.contains(shard))
+    fn is_retry_futile(&self) -> bool {
+        let has_internal_error =
+            self.last_error.as_ref().is_some_and(|error| error.kind == WireKind::Internal);
+        has_internal_error || self.waiting.iter().all(|shard| self.corrupt.contains(shard))
     }
 }
 
@@ -133,37 +135,42 @@ mod tests {
     /// Runs one retry round per second of `seconds`, in which a shard's two replicas fail with `errors`.
     /// Returns the second at which retrying stops. The query starts at second 0, its deadline is the end of
     /// `seconds`, and the retry timeout is 2 seconds.
-    fn given_up_at(seconds: Range<u64>, refusals: impl Fn(u64) -> [WireKind; 2]) -> Option<u64> {
+    fn seconds_until_abandoned(seconds: Range<u64>, errors: impl Fn(u64) -> [WireKind; 2]) -> Option<u64> {
         let (shard, nodes) = (ShardId(0), [NodeId(1), NodeId(2)]);
         let config =
             ShardConfig { shard, epoch: Epoch(1), primary: None, in_sync: nodes.to_vec(), joining: vec![] };
         let map = ShardMap { shards: vec![config], ..ShardMap::default() };
-        let began = Instant::now();
-        let at = |second: u64| began + Duration::from_secs(second);
-        let mut progress = Progress::new(vec![shard], began);
+        let started = Instant::now();
+        let instant_at = |second: u64| started + Duration::from_secs(second);
+        let mut state = RetryState::new(vec![shard], started);
         seconds.clone().find(|second| {
-            for (node, kind) in nodes.into_iter().zip(refusals(*second)) {
-                let shards = progress.take_waiting(&map);
-                progress.retry(node, shards, WireError::new(kind, "refused"));
+            for (node, kind) in nodes.into_iter().zip(errors(*second)) {
+                let shards = state.take_waiting(&map);
+                state.retry(node, shards, WireError::new(kind, "refused"));
             }
-            progress.next_round(&map, Duration::from_secs(2), at(seconds.end), at(*second)).is_none()
+            state
+                .next_round(&map, Duration::from_secs(2), instant_at(seconds.end), instant_at(*second))
+                .is_none()
         })
     }
 
     #[test]
-    fn a_shard_is_waited_for_longer_while_all_its_replicas_answer() {
+    fn retries_longer_while_shard_is_reconfiguring() {
         use WireKind::{Internal, NotServing, StaleEpoch, Unavailable};
 
-        assert_eq!(given_up_at(0..120, |_| [Unavailable, Unavailable]), Some(2));
-        assert_eq!(given_up_at(0..120, |_| [Unavailable, NotServing]), Some(2));
-        assert_eq!(given_up_at(30..120, |_| [Unavailable, NotServing]), Some(30));
-        assert_eq!(given_up_at(0..120, |_| [StaleEpoch, NotServing]), Some(10));
-        assert_eq!(given_up_at(30..120, |_| [StaleEpoch, NotServing]), Some(40));
-        assert_eq!(given_up_at(0..8, |_| [NotServing, NotServing]), Some(4));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, Unavailable]), Some(2));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, NotServing]), Some(2));
+        assert_eq!(seconds_until_abandoned(30..120, |_| [Unavailable, NotServing]), Some(30));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [StaleEpoch, NotServing]), Some(10));
+        assert_eq!(seconds_until_abandoned(30..120, |_| [StaleEpoch, NotServing]), Some(40));
+        assert_eq!(seconds_until_abandoned(0..8, |_| [NotServing, NotServing]), Some(4));
         assert_eq!(
-            given_up_at(0..120, |at| [if at < 4 { StaleEpoch } else { Unavailable }, StaleEpoch]),
+            seconds_until_abandoned(0..120, |second| [
+                if second < 4 { StaleEpoch } else { Unavailable },
+                StaleEpoch
+            ]),
             Some(4)
         );
-        assert_eq!(given_up_at(0..120, |_| [StaleEpoch, Internal]), Some(0));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [StaleEpoch, Internal]), Some(0));
     }
 }

@@ -7,12 +7,12 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::{
-    Operation, SearchQuery, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
+    SearchQuery, ServiceOperation, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
 };
 use tricord_model::{SpanRecord, TraceId};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::Series;
-use tricord_traceql::metric::{Fold, Folded, Line, evaluate, finish};
+use tricord_traceql::metric::{PartialSeries, SpanAggregator, TimeSeries, evaluate, finish};
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -20,12 +20,12 @@ use crate::error::Error;
 use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
 use crate::merge;
 use crate::resources::QueryResources;
-use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, Shards};
+use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, ShardSelection};
 use crate::session::QuerySession;
 use crate::tenant_fanout::fetch;
 
 /// One trace may use the memory budget divided by this value, which leaves memory for rendering it.
-const MEMORY_SHARE: u64 = 4;
+const TRACE_MEMORY_DIVISOR: u64 = 4;
 /// Number of exemplars if the request does not specify one, as in Tempo.
 const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
@@ -43,40 +43,41 @@ pub struct PartialList<T> {
 
 /// A search for traces.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Search {
+pub enum TraceSearchRequest {
     /// A search with a TraceQL query.
     Traceql(TraceqlSearch),
     /// A search with the parameters of the APIs that predate TraceQL.
-    Older(SearchQuery),
+    Legacy(SearchQuery),
 }
 
-impl Search {
+impl TraceSearchRequest {
     /// Returns the matching traces, newest first.
-    pub async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn run(self, executor: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
         match self {
-            Self::Traceql(query) => queries.traceql(query).await,
-            Self::Older(query) => queries.search(query).await,
+            Self::Traceql(query) => executor.search_traceql(query).await,
+            Self::Legacy(query) => executor.search(query).await,
         }
     }
 }
 
 /// A trace, truncated if it exceeds the size limit.
-pub struct Trace {
+pub struct LoadedTrace {
     /// The spans, sorted by start time.
     pub spans: Vec<SpanRecord>,
     /// The number of omitted spans.
-    pub left_out: u64,
+    pub omitted_spans: u64,
 }
 
-impl Trace {
+impl LoadedTrace {
     /// Returns a warning if the trace is truncated.
     pub fn warning(&self) -> Option<String> {
-        let Self { spans, left_out } = self;
-        (*left_out > 0).then(|| {
-            let all = spans.len() as u64 + left_out;
+        let Self { spans, omitted_spans } = self;
+        (*omitted_spans > 0).then(|| {
+            let total = spans.len() as u64 + omitted_spans;
             format!(
-                "partial answer: of {all} spans the first {} are here, as an answer has no room for {left_out} more: raise \
-                 the proxy's max_partial_bytes and memory_limit",
+                "partial result: the trace has {total} spans; returned the first {} and omitted \
+                 {omitted_spans} because of the response size limit; raise the proxy's max_partial_bytes \
+                 and memory_limit",
                 spans.len()
             )
         })
@@ -87,9 +88,9 @@ impl Trace {
 /// missing and partial results are not allowed.
 pub struct TraceQueryExecutor<'a> {
     session: QuerySession<'a>,
-    behind: Mutex<Vec<MissingShard>>,
+    stale_shards: Mutex<Vec<MissingShard>>,
     /// The number of spans omitted from truncated traces.
-    left_out: AtomicU64,
+    omitted_spans: AtomicU64,
     /// Whether a requested trace was dropped by sampling.
     is_sampled_out: AtomicBool,
     /// Whether any series was extrapolated to account for spans that sampling dropped.
@@ -98,8 +99,8 @@ pub struct TraceQueryExecutor<'a> {
 }
 
 impl From<TraceQueryExecutor<'_>> for QueryResources {
-    fn from(queries: TraceQueryExecutor<'_>) -> Self {
-        queries.session.into_resources()
+    fn from(executor: TraceQueryExecutor<'_>) -> Self {
+        executor.session.into_resources()
     }
 }
 
@@ -111,8 +112,8 @@ impl<'a> TraceQueryExecutor<'a> {
     pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
         Ok(Self {
             session: QuerySession::start(engine, context).await?,
-            behind: Mutex::default(),
-            left_out: AtomicU64::new(0),
+            stale_shards: Mutex::default(),
+            omitted_spans: AtomicU64::new(0),
             is_sampled_out: AtomicBool::new(false),
             is_estimated: AtomicBool::new(false),
             recorder: Mutex::default(),
@@ -122,9 +123,9 @@ impl<'a> TraceQueryExecutor<'a> {
     /// Releases the permit and returns the memory reservation, so that other queries need not wait for the
     /// client.
     pub fn into_memory(self) -> QueryResources {
-        let mut held = QueryResources::from(self);
-        held.release_permit();
-        held
+        let mut resources = QueryResources::from(self);
+        resources.release_permit();
+        resources
     }
 
     /// Returns the spans of a trace, or no spans if it does not exist. The executor holds their memory.
@@ -132,51 +133,55 @@ impl<'a> TraceQueryExecutor<'a> {
     /// # Errors
     /// [`Error::Unavailable`] if the trace's shard is missing, or if no span is found and the shard is
     /// possibly stale.
-    pub async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
-        let (trace, held) = self.trace_with_memory(id).await?;
-        self.session.hold(held);
+    pub async fn load_trace(&self, id: TraceId) -> Result<LoadedTrace, Error> {
+        let (trace, resources) = self.load_trace_with_memory(id).await?;
+        self.session.hold(resources);
         Ok(trace)
     }
 
     /// Like [`TraceQueryExecutor::load_trace`], but the caller gets the memory reservation and can release it
     /// early.
-    pub async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
+    pub async fn load_trace_with_memory(&self, id: TraceId) -> Result<(LoadedTrace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // Leave memory for rendering the trace and for other queries.
         let (engine, mut context) = (self.session.engine, self.session.context.clone());
-        context.limits.max_bytes = context.limits.max_bytes.min(engine.memory().limit() / MEMORY_SHARE);
-        let scattered = fetch(engine, &context, Shards::OfTrace(id), ReplicaSelection::Few, body).await?;
-        let is_cut = scattered.partials.iter().any(|partial| partial.truncated);
-        let all: u64 = scattered.calls.iter().map(|call| call.stats.spans).sum();
-        let spans = merge::trace::spans(scattered.partials)?;
-        if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.left_out) {
+        context.limits.max_bytes =
+            context.limits.max_bytes.min(engine.memory().limit() / TRACE_MEMORY_DIVISOR);
+        let scattered =
+            fetch(engine, &context, ShardSelection::Trace(id), ReplicaSelection::Few, body).await?;
+        let is_truncated = scattered.partials.iter().any(|partial| partial.truncated);
+        let total: u64 = scattered.calls.iter().map(|call| call.stats.spans).sum();
+        let spans = merge::trace::merge_spans(scattered.partials)?;
+        if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.is_sampled_out) {
             self.is_sampled_out.store(true, Ordering::Relaxed);
         }
-        let unknown =
-            |missing: &&MissingShard| spans.is_empty() || missing.why != MissingReason::PossiblyStale;
-        if let Some(MissingShard { shard, why }) = scattered.missing.iter().find(unknown) {
-            let why = match why {
+        let is_fatal =
+            |missing: &&MissingShard| spans.is_empty() || missing.reason != MissingReason::PossiblyStale;
+        if let Some(MissingShard { shard, reason }) = scattered.missing.iter().find(is_fatal) {
+            let reason = match reason {
                 MissingReason::NoReplica => "has no live replica",
-                MissingReason::Damaged => "is damaged on its live replicas",
-                MissingReason::PossiblyStale => "may lack the newest writes, as too few replicas are left",
+                MissingReason::Corrupt => "is corrupt on all live replicas",
+                MissingReason::PossiblyStale => {
+                    "may be missing the newest writes because too few replicas are live"
+                }
             };
             return Err(Error::Unavailable(format!(
-                "shard {shard}, where trace {id} would be, {why}: try again later"
+                "cannot look up trace {id}: shard {shard} {reason}; retry later"
             )));
         }
-        self.behind.lock().extend(self.session.context.check_missing(scattered.missing)?);
-        let left_out = if is_cut { all.saturating_sub(spans.len() as u64) } else { 0 };
-        let trace = Trace { spans, left_out };
+        self.stale_shards.lock().extend(self.session.context.check_missing(scattered.missing)?);
+        let omitted_spans = if is_truncated { total.saturating_sub(spans.len() as u64) } else { 0 };
+        let trace = LoadedTrace { spans, omitted_spans };
         match trace.warning() {
             Some(warning) if !context.allows_partial() => return Err(Error::Execution(warning)),
-            _ => self.left_out.fetch_add(left_out, Ordering::Relaxed),
+            _ => self.omitted_spans.fetch_add(omitted_spans, Ordering::Relaxed),
         };
-        Ok((trace, scattered.held))
+        Ok((trace, scattered.resources))
     }
 
     /// Returns `missing` plus the possibly stale shards from which traces were loaded.
     pub fn missing_shards(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
-        missing.extend(self.behind.lock().iter());
+        missing.extend(self.stale_shards.lock().iter());
         missing.sort_unstable();
         missing.dedup();
         missing
@@ -184,43 +189,48 @@ impl<'a> TraceQueryExecutor<'a> {
 
     /// Returns the error for a trace that was not found. Uses `default_message` unless sampling dropped the
     /// trace.
-    pub fn no_trace(&self, id: &TraceId, text: impl FnOnce() -> String) -> Error {
+    pub fn trace_not_found(&self, id: &TraceId, default_message: impl FnOnce() -> String) -> Error {
         Error::NotFound(match self.is_sampled_out.load(Ordering::Relaxed) {
-            true => format!("trace {id} was there, and was left out by the rules for sampling"),
-            false => text(),
+            true => format!("trace {id} was dropped by the sampling rules"),
+            false => default_message(),
         })
     }
 
     /// Returns a message for the client if any series was extrapolated from sampled traces.
-    pub fn estimate(&self) -> Option<&'static str> {
+    pub fn extrapolation_notice(&self) -> Option<&'static str> {
         self.is_estimated.load(Ordering::Relaxed).then_some(
-            "a part of this is estimated: spans of traces that sampling has kept count for those that it has left out",
+            "part of this result is estimated: spans of traces that sampling kept were extrapolated to \
+             account for dropped traces",
         )
     }
 
     /// Returns the number of spans omitted from truncated traces.
-    pub fn left_out(&self) -> u64 {
-        self.left_out.load(Ordering::Relaxed)
+    pub fn omitted_spans(&self) -> u64 {
+        self.omitted_spans.load(Ordering::Relaxed)
     }
 
     /// Returns the traces that match the conditions of `query`, newest first.
     pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
-        let scattered =
-            self.session.run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query)).await?;
-        self.session.hold(scattered.held);
-        let items = merge::trace::traces(scattered.partials, limit)?;
+        let scattered = self
+            .session
+            .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query))
+            .await?;
+        self.session.hold(scattered.resources);
+        let items = merge::trace::merge_traces(scattered.partials, limit)?;
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
     /// Returns the traces that match a TraceQL query, newest first.
-    pub async fn traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn search_traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
-        let scattered =
-            self.session.run(Shards::All, ReplicaSelection::Even, FragmentBody::Traceql(query)).await?;
+        let scattered = self
+            .session
+            .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::Traceql(query))
+            .await?;
         self.recorder.lock().add(0, scattered.calls);
-        self.session.hold(scattered.held);
-        let items = merge::trace::traces(scattered.partials, limit)?;
+        self.session.hold(scattered.resources);
+        let items = merge::trace::merge_traces(scattered.partials, limit)?;
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
@@ -228,17 +238,17 @@ impl<'a> TraceQueryExecutor<'a> {
     ///
     /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, the default
     /// number may be chosen from a sample of the spans.
-    pub async fn series(
+    pub async fn evaluate_metrics(
         &self,
         series: &Series,
         grid: StepGrid,
         exemplars: Option<u32>,
-        is_weighed: bool,
-    ) -> Result<PartialList<Line>, Error> {
+        is_weighted: bool,
+    ) -> Result<PartialList<TimeSeries>, Error> {
         let (may_sample, exemplars) = (exemplars.is_none(), exemplars.unwrap_or(DEFAULT_EXEMPLARS));
-        let (mut lines, mut missing) = (Vec::new(), Vec::new());
-        for (part, metric) in series.metrics().into_iter().enumerate() {
-            let hints = if is_weighed { "" } else { " with(extrapolate=false)" };
+        let (mut results, mut missing) = (Vec::new(), Vec::new());
+        for (subplan, metric) in series.metrics().into_iter().enumerate() {
+            let hints = if is_weighted { "" } else { " with(extrapolate=false)" };
             let query = TraceqlSeries {
                 query: format!("{metric}{hints}"),
                 first_ns: grid.start_ns,
@@ -248,29 +258,32 @@ impl<'a> TraceQueryExecutor<'a> {
             };
             // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second
             // query.
-            let has_separate_exemplars =
-                may_sample && Fold::new(metric, grid, 0).weighed(is_weighed).by_counts().is_some();
+            let has_separate_exemplars = may_sample
+                && SpanAggregator::new(metric, grid, 0)
+                    .with_sampling_weights(is_weighted)
+                    .rollup_requirements()
+                    .is_some();
             let exemplar_query = has_separate_exemplars.then(|| query.clone());
             let query =
                 TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
             let scattered = self
                 .session
-                .run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query))
+                .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query))
                 .await?;
-            if scattered.calls.iter().any(|call| call.stats.standing_spans > 0) {
+            if scattered.calls.iter().any(|call| call.stats.weighted_spans > 0) {
                 self.is_estimated.store(true, Ordering::Relaxed);
             }
-            self.recorder.lock().add(part, scattered.calls);
-            self.session.hold(scattered.held);
+            self.recorder.lock().add(subplan, scattered.calls);
+            self.session.hold(scattered.resources);
             missing.extend(self.session.context.check_missing(scattered.missing)?);
-            let mut folded = merge::trace::series(scattered.partials)?;
+            let mut states = merge::trace::merge_series(scattered.partials)?;
             if let Some(query) = exemplar_query {
-                self.add_sampled_exemplars(query, &mut folded).await;
+                self.add_sampled_exemplars(query, &mut states).await;
             }
-            lines.push(finish(metric, &grid, folded, exemplars as usize));
+            results.push(finish(metric, &grid, states, exemplars as usize));
         }
-        let mut lines = lines.into_iter();
-        let items = evaluate(series, &mut |_| Ok::<_, Error>(lines.next().unwrap_or_default()))?;
+        let mut results = results.into_iter();
+        let items = evaluate(series, &mut |_| Ok::<_, Error>(results.next().unwrap_or_default()))?;
         missing.sort_unstable();
         missing.dedup();
         Ok(PartialList { items, missing })
@@ -279,13 +292,14 @@ impl<'a> TraceQueryExecutor<'a> {
     /// Adds exemplars to `counts` by running `query` on just enough shards to cover
     /// [`EXEMPLAR_SAMPLE_SPANS`]. The counts are complete without exemplars, so an error, such as a query
     /// limit, only omits the exemplars.
-    async fn add_sampled_exemplars(&self, query: TraceqlSeries, counts: &mut Folded) {
+    async fn add_sampled_exemplars(&self, query: TraceqlSeries, counts: &mut PartialSeries) {
         let stride =
             usize::try_from(counts.span_count().div_ceil(EXEMPLAR_SAMPLE_SPANS)).unwrap_or(usize::MAX);
         let Some(stride) = NonZeroUsize::new(stride) else { return };
         let body = FragmentBody::TraceqlSeries(query);
-        let scattered = self.session.run(Shards::EveryNth(stride), ReplicaSelection::Even, body).await;
-        match scattered.and_then(|scattered| merge::trace::series(scattered.partials)) {
+        let scattered =
+            self.session.run(ShardSelection::EveryNth(stride), ReplicaSelection::Even, body).await;
+        match scattered.and_then(|scattered| merge::trace::merge_series(scattered.partials)) {
             Ok(sample) => counts.merge_exemplars(sample),
             Err(error) => tracing::debug!(%error, "omitting exemplars from TraceQL metrics response"),
         }
@@ -297,7 +311,7 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the names of all services. The empty name represents spans without a service.
-    pub async fn services(&self) -> Result<PartialList<String>, Error> {
+    pub async fn list_services(&self) -> Result<PartialList<String>, Error> {
         let values = TraceqlValues {
             attribute: format!("resource.{SERVICE_NAME}"),
             query: "{}".to_owned(),
@@ -305,26 +319,26 @@ impl<'a> TraceQueryExecutor<'a> {
             end_ns: u64::MAX,
             limit: 0,
         };
-        let found = self.tag_pairs(values).await?;
-        let names = found.items.into_iter().filter(|(kind, _)| kind == "string").map(|(_, name)| name);
-        Ok(PartialList { items: names.collect(), missing: found.missing })
+        let pairs = self.list_tag_pairs(values).await?;
+        let names = pairs.items.into_iter().filter(|(kind, _)| kind == "string").map(|(_, name)| name);
+        Ok(PartialList { items: names.collect(), missing: pairs.missing })
     }
 
     /// Returns the operations of `service`, or of all services if it is empty.
-    pub async fn operations(&self, service: &str) -> Result<PartialList<Operation>, Error> {
+    pub async fn list_operations(&self, service: &str) -> Result<PartialList<ServiceOperation>, Error> {
         let body = FragmentBody::Operations { service: service.to_owned(), start_ns: 0, end_ns: u64::MAX };
-        let scattered = self.session.run(Shards::All, ReplicaSelection::Even, body).await?;
-        let items = merge::trace::operations(scattered.partials)?;
+        let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
+        let items = merge::trace::merge_operations(scattered.partials)?;
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
     /// Returns the `(type, value)` pairs of an attribute, or `(scope, tag)` pairs if `query` names no
     /// attribute.
-    pub async fn tag_pairs(&self, query: TraceqlValues) -> Result<PartialList<(String, String)>, Error> {
+    pub async fn list_tag_pairs(&self, query: TraceqlValues) -> Result<PartialList<(String, String)>, Error> {
         let limit = query.limit;
         let body = FragmentBody::TraceqlValues(query);
-        let scattered = self.session.run(Shards::All, ReplicaSelection::Even, body).await?;
-        let names = merge::lists::names(scattered.partials, limit)?;
+        let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
+        let names = merge::lists::merge_names(scattered.partials, limit)?;
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));
         let items = pairs.map(|(first, second)| (first.to_owned(), second.to_owned())).collect();
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })

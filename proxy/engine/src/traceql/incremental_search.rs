@@ -6,44 +6,46 @@ use std::collections::HashSet;
 
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
 
-use super::executor::Search;
+use super::executor::TraceSearchRequest;
 
 /// Length of the first step. Data nodes already read this far back to find the start of a trace.
-const FIRST_NS: u64 = 3600 * 1_000_000_000;
+const FIRST_STEP_NS: u64 = 3600 * 1_000_000_000;
 /// Factor by which each step is longer than the previous step.
-const GROWTH: u64 = 4;
+const STEP_GROWTH_FACTOR: u64 = 4;
 
 /// The state of a search that runs in steps.
 pub struct IncrementalSearch {
-    search: Search,
+    search: TraceSearchRequest,
     /// The start of each step in nanoseconds, latest first.
     starts: Vec<u64>,
-    done: usize,
+    completed_steps: usize,
     /// Traces that are deferred because they started before the range of the last completed step.
-    early: Vec<TraceSummary>,
+    deferred: Vec<TraceSummary>,
     /// Number of traces still needed to reach the limit.
-    wanted: usize,
+    remaining: usize,
 }
 
 impl IncrementalSearch {
     /// Plans the steps of `search`. If the search has no end time, the steps go back from `now_ns`.
-    pub fn new(search: Search, now_ns: u64) -> Self {
-        let (starts, wanted) = match &search {
-            Search::Traceql(query) => (starts(query, now_ns), query.limit),
+    pub fn new(search: TraceSearchRequest, now_ns: u64) -> Self {
+        let (starts, remaining) = match &search {
+            TraceSearchRequest::Traceql(query) => (step_starts(query, now_ns), query.limit),
             // A legacy search counts only the spans within its own range, so it cannot be split.
-            Search::Older(query) => (vec![query.start_ns], query.limit),
+            TraceSearchRequest::Legacy(query) => (vec![query.start_ns], query.limit),
         };
-        Self { search, starts, done: 0, early: vec![], wanted: wanted as usize }
+        Self { search, starts, completed_steps: 0, deferred: vec![], remaining: remaining as usize }
     }
 
     /// Returns the search of the next step, or `None` if the search is complete.
-    pub fn next_step(&self) -> Option<Search> {
-        let start_ns = *self.starts.get(self.done).filter(|_| self.wanted > 0)?;
+    pub fn next_step(&self) -> Option<TraceSearchRequest> {
+        let start_ns = *self.starts.get(self.completed_steps).filter(|_| self.remaining > 0)?;
         let mut search = self.search.clone();
-        if let Search::Traceql(query) = &mut search {
+        if let TraceSearchRequest::Traceql(query) = &mut search {
             query.start_ns = start_ns;
-            query.limit = self.wanted as u32;
-            if let Some(later_ns) = self.done.checked_sub(1).and_then(|before| self.starts.get(before)) {
+            query.limit = self.remaining as u32;
+            if let Some(later_ns) =
+                self.completed_steps.checked_sub(1).and_then(|previous| self.starts.get(previous))
+            {
                 query.end_ns = later_ns.saturating_sub(1);
             }
         }
@@ -52,36 +54,36 @@ impl IncrementalSearch {
 
     /// Adds the results of the current step. Returns the traces that no later step can change or displace,
     /// newest first.
-    pub fn take(&mut self, found: Vec<TraceSummary>) -> Vec<TraceSummary> {
-        let start_ns = self.starts.get(self.done).copied().unwrap_or_default();
-        self.done += 1;
-        let is_last = self.done >= self.starts.len();
-        self.early.extend(found);
+    pub fn complete_step(&mut self, traces: Vec<TraceSummary>) -> Vec<TraceSummary> {
+        let start_ns = self.starts.get(self.completed_steps).copied().unwrap_or_default();
+        self.completed_steps += 1;
+        let is_last = self.completed_steps >= self.starts.len();
+        self.deferred.extend(traces);
         // If several steps found a trace, keep the summary with the most spans.
-        self.early.sort_by_key(|trace| std::cmp::Reverse(trace.spans));
+        self.deferred.sort_by_key(|trace| std::cmp::Reverse(trace.spans));
         let mut seen = HashSet::new();
-        self.early.retain(|trace| seen.insert(trace.trace_id));
-        self.early.sort_by(|a, b| b.start_ns.cmp(&a.start_ns).then(a.trace_id.cmp(&b.trace_id)));
+        self.deferred.retain(|trace| seen.insert(trace.trace_id));
+        self.deferred.sort_by(|a, b| b.start_ns.cmp(&a.start_ns).then(a.trace_id.cmp(&b.trace_id)));
         let ready = match is_last {
-            true => self.early.len(),
-            false => self.early.partition_point(|trace| trace.start_ns >= start_ns),
+            true => self.deferred.len(),
+            false => self.deferred.partition_point(|trace| trace.start_ns >= start_ns),
         };
-        let mut ready: Vec<TraceSummary> = self.early.drain(..ready).collect();
-        ready.truncate(self.wanted);
-        self.wanted -= ready.len();
+        let mut ready: Vec<TraceSummary> = self.deferred.drain(..ready).collect();
+        ready.truncate(self.remaining);
+        self.remaining -= ready.len();
         ready
     }
 
     /// Returns the number of completed steps and the total number of steps.
     pub fn progress(&self) -> (u32, u32) {
-        let all = self.starts.len() as u32;
-        (if self.wanted == 0 { all } else { self.done as u32 }, all)
+        let total = self.starts.len() as u32;
+        (if self.remaining == 0 { total } else { self.completed_steps as u32 }, total)
     }
 }
 
-fn starts(query: &TraceqlSearch, now_ns: u64) -> Vec<u64> {
+fn step_starts(query: &TraceqlSearch, now_ns: u64) -> Vec<u64> {
     let mut start_ns = if query.end_ns == 0 { now_ns } else { query.end_ns.min(now_ns) };
-    let (mut starts, mut length_ns) = (Vec::new(), FIRST_NS);
+    let (mut starts, mut length_ns) = (Vec::new(), FIRST_STEP_NS);
     loop {
         start_ns = start_ns.saturating_sub(length_ns);
         // Include a short remainder in this step.
@@ -90,7 +92,7 @@ fn starts(query: &TraceqlSearch, now_ns: u64) -> Vec<u64> {
             return starts;
         }
         starts.push(start_ns);
-        length_ns = length_ns.saturating_mul(GROWTH);
+        length_ns = length_ns.saturating_mul(STEP_GROWTH_FACTOR);
     }
 }
 
@@ -100,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    const HOUR: u64 = FIRST_NS;
+    const HOUR: u64 = FIRST_STEP_NS;
 
     fn search(start_ns: u64, end_ns: u64, limit: u32) -> TraceqlSearch {
         TraceqlSearch { query: "{ }".into(), start_ns, end_ns, limit, spans_per_set: 3 }
@@ -146,28 +148,29 @@ mod tests {
     }
 
     #[test]
-    fn all_steps_find_what_one_search_does() {
+    fn steps_find_the_same_traces_as_one_search() {
         for (start, end) in [(0, 0), (0, 1000), (990, 1000), (995, 997), (1, 990), (999, 2000), (500, 501)] {
             for limit in [1, 2, 3, 4, 100] {
-                let whole = search(start * HOUR, end * HOUR, limit);
-                let mut steps = IncrementalSearch::new(Search::Traceql(whole.clone()), 1000 * HOUR);
+                let full_search = search(start * HOUR, end * HOUR, limit);
+                let mut incremental =
+                    IncrementalSearch::new(TraceSearchRequest::Traceql(full_search.clone()), 1000 * HOUR);
                 let mut found = Vec::new();
-                while let Some(Search::Traceql(query)) = steps.next_step() {
-                    assert!(query.start_ns >= whole.start_ns && query.limit <= limit);
-                    found.extend(steps.take(find(&query)));
+                while let Some(TraceSearchRequest::Traceql(query)) = incremental.next_step() {
+                    assert!(query.start_ns >= full_search.start_ns && query.limit <= limit);
+                    found.extend(incremental.complete_step(find(&query)));
                 }
-                let (done, all) = steps.progress();
-                assert_eq!((done, &found), (all, &find(&whole)), "{start} {end} {limit}");
+                let (completed_steps, total) = incremental.progress();
+                assert_eq!((completed_steps, &found), (total, &find(&full_search)), "{start} {end} {limit}");
             }
         }
     }
 
     #[test]
-    fn short_and_older_searches_have_one_step() {
+    fn short_and_legacy_searches_have_one_step() {
         let count = |search| IncrementalSearch::new(search, 1000 * HOUR).progress().1;
-        assert_eq!(count(Search::Traceql(search(998 * HOUR, 0, 9))), 1);
-        assert_eq!(count(Search::Traceql(search(1000 * HOUR - 168 * HOUR, 0, 9))), 5);
-        let older = SearchQuery {
+        assert_eq!(count(TraceSearchRequest::Traceql(search(998 * HOUR, 0, 9))), 1);
+        assert_eq!(count(TraceSearchRequest::Traceql(search(1000 * HOUR - 168 * HOUR, 0, 9))), 5);
+        let legacy = SearchQuery {
             conditions: vec![],
             start_ns: 1,
             end_ns: 0,
@@ -177,6 +180,6 @@ mod tests {
             spans_per_trace: 1,
             select: vec![],
         };
-        assert_eq!(count(Search::Older(older)), 1);
+        assert_eq!(count(TraceSearchRequest::Legacy(legacy)), 1);
     }
 }

@@ -15,12 +15,12 @@ use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
-use super::service_name::shown_service;
-use crate::outgoing::{Parts, chain, whole};
+use super::service_name::to_jaeger_service;
+use crate::outgoing::{BodyWriter, bytes_writer, chain};
 use crate::stored_spans::decode;
 
 /// A trace in Jaeger's model. Spans are decoded and rendered one at a time while the response is sent.
-pub(super) struct Trace {
+pub(super) struct JaegerTrace {
     id: String,
     /// The encoded spans in start order, each with its indexes into `processes` and `scopes`.
     spans: Vec<(Bytes, usize, usize)>,
@@ -31,29 +31,29 @@ pub(super) struct Trace {
     warning: Option<String>,
 }
 
-impl Trace {
+impl JaegerTrace {
     /// Creates a trace from `records`, which must be sorted by start time.
     pub(super) fn new(id: TraceId, records: &[SpanRecord]) -> Result<Self, Error> {
         let (mut processes, mut scopes) = (Vec::new(), Vec::new());
-        let mut known: HashMap<String, usize> = HashMap::new();
+        let mut by_process_json: HashMap<String, usize> = HashMap::new();
         let mut by_resource: HashMap<&Bytes, usize, RandomState> = HashMap::default();
         let mut by_scope: HashMap<&Bytes, usize, RandomState> = HashMap::default();
         let mut spans = Vec::with_capacity(records.len());
         for record in records {
             let process = match by_resource.get(&record.resource) {
-                Some(place) => *place,
+                Some(index) => *index,
                 None => {
-                    let process = process(&decode::<Resource>(&record.resource)?);
-                    let place = *known.entry(process.to_string()).or_insert_with(|| {
+                    let process = convert_process(&decode::<Resource>(&record.resource)?);
+                    let index = *by_process_json.entry(process.to_string()).or_insert_with(|| {
                         processes.push(process);
                         processes.len() - 1
                     });
-                    by_resource.insert(&record.resource, place);
-                    place
+                    by_resource.insert(&record.resource, index);
+                    index
                 }
             };
             let scope = match by_scope.get(&record.scope) {
-                Some(place) => *place,
+                Some(index) => *index,
                 None => {
                     scopes.push(decode::<InstrumentationScope>(&record.scope)?);
                     by_scope.insert(&record.scope, scopes.len() - 1);
@@ -65,67 +65,75 @@ impl Trace {
         Ok(Self { id: id.to_string(), spans, processes, scopes, warning: None })
     }
 
-    pub(super) fn warned(self, warning: Option<String>) -> Self {
+    pub(super) fn with_warning(self, warning: Option<String>) -> Self {
         Self { warning, ..self }
     }
 
     /// Renders the trace as JSON, incrementally.
-    pub(super) fn into_parts(self) -> Parts {
+    pub(super) fn into_parts(self) -> BodyWriter {
         let Self { id, spans, processes, scopes, warning } = self;
         let warnings = warning.map_or(Value::Null, |warning| json!([warning]));
-        let begin = format!("{{\"traceID\":\"{id}\",\"spans\":[");
+        let prefix = format!("{{\"traceID\":\"{id}\",\"spans\":[");
         let processes: Map<String, Value> =
-            processes.into_iter().enumerate().map(|(place, process)| (name(place), process)).collect();
-        let end = format!("],\"processes\":{},\"warnings\":{warnings}}}", Value::Object(processes));
+            processes.into_iter().enumerate().map(|(index, process)| (process_id(index), process)).collect();
+        let suffix = format!("],\"processes\":{},\"warnings\":{warnings}}}", Value::Object(processes));
         let (mut spans, mut is_first) = (spans.into_iter(), true);
         let write_span = move |out: &mut Vec<u8>| {
             let Some((bytes, process, scope)) = spans.next() else { return Ok(false) };
             if !std::mem::take(&mut is_first) {
                 out.push(b',');
             }
-            let span = span(&id, &decode::<Span>(&bytes)?, scopes.get(scope), &name(process));
+            let span = convert_span(&id, &decode::<Span>(&bytes)?, scopes.get(scope), &process_id(process));
             serde_json::to_writer(out, &span).map_err(|error| Error::Internal(error.to_string()))?;
             Ok(true)
         };
-        chain(whole(begin.into_bytes()), chain(Box::new(write_span), whole(end.into_bytes())))
+        chain(
+            bytes_writer(prefix.into_bytes()),
+            chain(Box::new(write_span), bytes_writer(suffix.into_bytes())),
+        )
     }
 }
 
 /// Returns Jaeger's ID for the process at `index`.
-fn name(place: usize) -> String {
-    format!("p{}", place + 1)
+fn process_id(index: usize) -> String {
+    format!("p{}", index + 1)
 }
 
 /// Returns a resource's service name, or an empty string if it has none.
-pub(super) fn service(resource: &Resource) -> &str {
-    let mut named = resource.attributes.iter().filter(|attribute| attribute.key == SERVICE_NAME);
-    match named.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
+pub(super) fn resource_service_name(resource: &Resource) -> &str {
+    let mut matching = resource.attributes.iter().filter(|attribute| attribute.key == SERVICE_NAME);
+    match matching.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
         Some(Any::StringValue(name)) => name,
         _ => "",
     }
 }
 
-fn process(resource: &Resource) -> Value {
+fn convert_process(resource: &Resource) -> Value {
     let attributes = resource.attributes.iter();
     let mut tags: Vec<Value> =
-        attributes.filter(|attribute| attribute.key != SERVICE_NAME).map(attribute).collect();
+        attributes.filter(|attribute| attribute.key != SERVICE_NAME).map(convert_attribute).collect();
     // Sort the tags so that resources that differ only in attribute order share a process.
     tags.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
-    json!({ "serviceName": shown_service(service(resource)), "tags": tags })
+    json!({ "serviceName": to_jaeger_service(resource_service_name(resource)), "tags": tags })
 }
 
-fn span(trace_id: &str, span: &Span, scope: Option<&InstrumentationScope>, process: &str) -> Value {
+fn convert_span(
+    trace_id: &str,
+    span: &Span,
+    scope: Option<&InstrumentationScope>,
+    process_id: &str,
+) -> Value {
     let duration_ns = span.end_time_unix_nano.saturating_sub(span.start_time_unix_nano);
     let mut out = json!({
         "traceID": trace_id,
         "spanID": hex::encode(&span.span_id),
         "operationName": span.name,
-        "references": references(trace_id, span),
+        "references": convert_references(trace_id, span),
         "startTime": span.start_time_unix_nano / 1000,
         "duration": duration_ns / 1000,
-        "tags": tags(span, scope),
-        "logs": span.events.iter().map(log).collect::<Vec<_>>(),
-        "processID": process,
+        "tags": convert_tags(span, scope),
+        "logs": span.events.iter().map(convert_event).collect::<Vec<_>>(),
+        "processID": process_id,
         "warnings": null,
     });
     // The low byte holds the W3C trace flags, which clients with older OTLP versions do not set.
@@ -135,7 +143,7 @@ fn span(trace_id: &str, span: &Span, scope: Option<&InstrumentationScope>, proce
     out
 }
 
-fn references(trace_id: &str, span: &Span) -> Vec<Value> {
+fn convert_references(trace_id: &str, span: &Span) -> Vec<Value> {
     let mut references = Vec::new();
     if span.parent_span_id.iter().any(|byte| *byte != 0) {
         let parent = hex::encode(&span.parent_span_id);
@@ -164,25 +172,25 @@ fn reference_type(link: &Link) -> &'static str {
     if is_child { "CHILD_OF" } else { "FOLLOWS_FROM" }
 }
 
-fn tags(span: &Span, scope: Option<&InstrumentationScope>) -> Vec<Value> {
-    let mut tags: Vec<Value> = span.attributes.iter().map(attribute).collect();
-    let mut text = |key: &str, value: &str| {
+fn convert_tags(span: &Span, scope: Option<&InstrumentationScope>) -> Vec<Value> {
+    let mut tags: Vec<Value> = span.attributes.iter().map(convert_attribute).collect();
+    let mut push_tag = |key: &str, value: &str| {
         if !value.is_empty() {
             tags.push(json!({ "key": key, "type": "string", "value": value }));
         }
     };
     if let Some(scope) = scope {
-        text("otel.scope.name", &scope.name);
-        text("otel.scope.version", &scope.version);
+        push_tag("otel.scope.name", &scope.name);
+        push_tag("otel.scope.version", &scope.version);
     }
     let kinds = ["", "internal", "server", "client", "producer", "consumer"];
-    text("span.kind", usize::try_from(span.kind).ok().and_then(|kind| kinds.get(kind)).unwrap_or(&""));
-    text("w3c.tracestate", &span.trace_state);
+    push_tag("span.kind", usize::try_from(span.kind).ok().and_then(|kind| kinds.get(kind)).unwrap_or(&""));
+    push_tag("w3c.tracestate", &span.trace_state);
     let status = span.status.as_ref();
     let code = status.map_or(0, |status| status.code);
-    text("otel.status_code", ["", "OK", "ERROR"].get(usize::try_from(code).unwrap_or(0)).unwrap_or(&""));
-    text("otel.status_description", status.map_or("", |status| &status.message));
-    let attributes = scope.iter().flat_map(|scope| &scope.attributes).map(attribute);
+    push_tag("otel.status_code", ["", "OK", "ERROR"].get(usize::try_from(code).unwrap_or(0)).unwrap_or(&""));
+    push_tag("otel.status_description", status.map_or("", |status| &status.message));
+    let attributes = scope.iter().flat_map(|scope| &scope.attributes).map(convert_attribute);
     tags.extend(attributes);
     let has_error = span.attributes.iter().any(|attribute| attribute.key == "error");
     if code == 2 && !has_error {
@@ -191,47 +199,47 @@ fn tags(span: &Span, scope: Option<&InstrumentationScope>) -> Vec<Value> {
     tags
 }
 
-fn log(event: &Event) -> Value {
+fn convert_event(event: &Event) -> Value {
     let mut fields: Vec<Value> = Vec::new();
-    let names_itself = event.attributes.iter().any(|attribute| attribute.key == "event");
-    if !event.name.is_empty() && !names_itself {
+    let has_event_attribute = event.attributes.iter().any(|attribute| attribute.key == "event");
+    if !event.name.is_empty() && !has_event_attribute {
         fields.push(json!({ "key": "event", "type": "string", "value": event.name }));
     }
-    fields.extend(event.attributes.iter().map(attribute));
+    fields.extend(event.attributes.iter().map(convert_attribute));
     json!({ "timestamp": event.time_unix_nano / 1000, "fields": fields })
 }
 
-fn attribute(attribute: &KeyValue) -> Value {
+fn convert_attribute(attribute: &KeyValue) -> Value {
     let any = attribute.value.as_ref().and_then(|value| value.value.as_ref());
     let (kind, value) = match any {
         None => ("string", json!("")),
         Some(Any::StringValue(text)) => ("string", json!(text)),
-        Some(Any::BoolValue(truth)) => ("bool", json!(truth)),
+        Some(Any::BoolValue(flag)) => ("bool", json!(flag)),
         Some(Any::IntValue(number)) => ("int64", json!(number)),
         Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", json!(number)),
         // JSON cannot represent NaN or infinity.
         Some(Any::DoubleValue(number)) => ("string", json!(number.to_string())),
         Some(Any::BytesValue(bytes)) => ("binary", json!(BASE64_STANDARD.encode(bytes))),
-        Some(other) => ("string", json!(plain(Some(other)).to_string())),
+        Some(other) => ("string", json!(to_plain_json(Some(other)).to_string())),
     };
     json!({ "key": attribute.key, "type": kind, "value": value })
 }
 
 /// Converts an attribute value, including nested arrays and maps, to JSON without type tags.
-fn plain(value: Option<&Any>) -> Value {
-    let inner = |value: &AnyValue| plain(value.value.as_ref());
+fn to_plain_json(value: Option<&Any>) -> Value {
+    let convert = |value: &AnyValue| to_plain_json(value.value.as_ref());
     match value {
         None => Value::Null,
         Some(Any::StringValue(text)) => json!(text),
-        Some(Any::BoolValue(truth)) => json!(truth),
+        Some(Any::BoolValue(flag)) => json!(flag),
         Some(Any::IntValue(number)) => json!(number),
         Some(Any::DoubleValue(number)) => json!(number),
-        Some(Any::ArrayValue(array)) => array.values.iter().map(inner).collect(),
+        Some(Any::ArrayValue(array)) => array.values.iter().map(convert).collect(),
         Some(Any::KvlistValue(list)) => {
             let pairs = list
                 .values
                 .iter()
-                .map(|pair| (pair.key.clone(), pair.value.as_ref().map_or(Value::Null, inner)));
+                .map(|pair| (pair.key.clone(), pair.value.as_ref().map_or(Value::Null, convert)));
             Value::Object(pairs.collect())
         }
         Some(Any::BytesValue(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
@@ -272,14 +280,14 @@ mod tests {
         }
     }
 
-    fn trace(id: TraceId, records: &[SpanRecord]) -> Value {
-        let (mut parts, mut out) = (Trace::new(id, records).unwrap().into_parts(), Vec::new());
+    fn render_trace(id: TraceId, records: &[SpanRecord]) -> Value {
+        let (mut parts, mut out) = (JaegerTrace::new(id, records).unwrap().into_parts(), Vec::new());
         while parts(&mut out).unwrap() {}
         serde_json::from_slice(&out).unwrap()
     }
 
     #[test]
-    fn a_span_becomes_jaegers() {
+    fn converts_span_to_jaeger_json() {
         let span = Span {
             trace_id: vec![0xab; 16],
             span_id: vec![2; 8],
@@ -347,29 +355,30 @@ mod tests {
                 "warnings": null,
             }],
         });
-        assert_eq!(trace(TraceId([0xab; 16]), &[record(&resource, &span)]), expected);
+        assert_eq!(render_trace(TraceId([0xab; 16]), &[record(&resource, &span)]), expected);
     }
 
     #[test]
-    fn resources_that_are_the_same_share_a_process() {
+    fn equal_resources_share_a_process() {
         let span = |id: u8| Span { span_id: vec![id; 8], ..Span::default() };
         let (a, b) = (pair("service.name", text("a")), pair("zone", text("eu")));
         let records =
             [record(&[a.clone(), b.clone()], &span(1)), record(&[b, a], &span(2)), record(&[], &span(3))];
-        let trace = trace(TraceId([1; 16]), &records);
-        let of: Vec<_> = trace["spans"].as_array().unwrap().iter().map(|span| &span["processID"]).collect();
-        assert_eq!(of, ["p1", "p1", "p2"]);
-        assert_eq!(trace["processes"]["p2"]["serviceName"], crate::api::traces::NO_SERVICE);
+        let trace = render_trace(TraceId([1; 16]), &records);
+        let process_ids: Vec<_> =
+            trace["spans"].as_array().unwrap().iter().map(|span| &span["processID"]).collect();
+        assert_eq!(process_ids, ["p1", "p1", "p2"]);
+        assert_eq!(trace["processes"]["p2"]["serviceName"], crate::api::traces::MISSING_SERVICE_NAME);
     }
 
     #[test]
-    fn arrays_and_maps_become_texts() {
+    fn converts_arrays_and_maps_to_strings() {
         let element = |value| AnyValue { value: Some(value) };
         let array =
             Any::ArrayValue(ArrayValue { values: vec![element(text("x")), element(Any::IntValue(1))] });
         let map = Any::KvlistValue(KeyValueList { values: vec![pair("k", Any::BoolValue(true))] });
-        assert_eq!(attribute(&pair("a", array))["value"], r#"["x",1]"#);
-        assert_eq!(attribute(&pair("m", map))["value"], r#"{"k":true}"#);
-        assert_eq!(attribute(&pair("n", Any::DoubleValue(f64::NAN)))["type"], "string");
+        assert_eq!(convert_attribute(&pair("a", array))["value"], r#"["x",1]"#);
+        assert_eq!(convert_attribute(&pair("m", map))["value"], r#"{"k":true}"#);
+        assert_eq!(convert_attribute(&pair("n", Any::DoubleValue(f64::NAN)))["type"], "string");
     }
 }

@@ -3,25 +3,25 @@
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::{MissingShard, missing_text};
+use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 
-use super::convert::Trace;
-use crate::api::reply::respond_trace;
+use super::convert::JaegerTrace;
+use crate::api::reply::trace_error_response;
 use crate::api::response::ApiResponse;
-use crate::outgoing::{Parts, chain, lists, whole};
+use crate::outgoing::{BodyWriter, bytes_writer, chain, nested_array_writer};
 
 /// An error that is rendered in Jaeger's envelope.
-pub(super) struct Failure(pub(super) Error);
+pub(super) struct JaegerError(pub(super) Error);
 
-impl From<Error> for Failure {
+impl From<Error> for JaegerError {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for JaegerError {
     fn into_response(self) -> Response {
-        respond_trace(&self.0, |status| {
+        trace_error_response(&self.0, |status| {
             ApiResponse::json(&json!({
                 "data": null, "total": 0, "limit": 0, "offset": 0,
                 "errors": [{ "code": status.as_u16(), "msg": self.0.to_string() }],
@@ -31,23 +31,32 @@ impl IntoResponse for Failure {
 }
 
 /// Wraps `data` in Jaeger's envelope. Missing shards are reported in its `errors` field.
-pub(super) fn enveloped(data: &[Value], limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
-    let text = Value::from(data).to_string().into_bytes();
-    in_envelope(whole(text), data.len(), limit, missing)
+pub(super) fn list_response(data: &[Value], limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
+    let body = Value::from(data).to_string().into_bytes();
+    wrap_in_envelope(bytes_writer(body), data.len(), limit, missing)
 }
 
 /// Like [`list_response`], but for traces, which are rendered while the response is sent.
-pub(super) fn enveloped_traces(traces: Vec<Trace>, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
+pub(super) fn traces_response(
+    traces: Vec<JaegerTrace>,
+    limit: u64,
+    missing: Vec<MissingShard>,
+) -> ApiResponse {
     let total = traces.len();
-    in_envelope(lists(traces.into_iter().map(Trace::into_parts).collect()), total, limit, missing)
+    wrap_in_envelope(
+        nested_array_writer(traces.into_iter().map(JaegerTrace::into_parts).collect()),
+        total,
+        limit,
+        missing,
+    )
 }
 
-fn in_envelope(data: Parts, total: usize, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
+fn wrap_in_envelope(data: BodyWriter, total: usize, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let errors = match missing.is_empty() {
         true => Value::Null,
-        false => json!([{ "code": 503, "msg": missing_text(&missing) }]),
+        false => json!([{ "code": 503, "msg": describe_missing(&missing) }]),
     };
-    let end = format!(",\"total\":{total},\"limit\":{limit},\"offset\":0,\"errors\":{errors}}}");
-    let text = chain(whole(b"{\"data\":".to_vec()), chain(data, whole(end.into_bytes())));
-    ApiResponse::parts("application/json", text).with_missing_shards(missing)
+    let suffix = format!(",\"total\":{total},\"limit\":{limit},\"offset\":0,\"errors\":{errors}}}");
+    let body = chain(bytes_writer(b"{\"data\":".to_vec()), chain(data, bytes_writer(suffix.into_bytes())));
+    ApiResponse::streamed("application/json", body).with_missing_shards(missing)
 }

@@ -12,13 +12,15 @@ use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 
-use super::conditions::{self, MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, duration, limit};
-use super::convert::Trace;
-use super::envelope::{Failure, enveloped, enveloped_traces};
-use super::service_name::shown_service;
+use super::conditions::{
+    self, MAX_CONCURRENT_LOADS, MAX_TRACES, SearchCriteria, build_search_query, parse_duration, resolve_limit,
+};
+use super::convert::JaegerTrace;
+use super::envelope::{JaegerError, list_response, traces_response};
+use super::service_name::to_jaeger_service;
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::api::traces::trace_id;
+use crate::api::traces::parse_trace_id;
 use crate::state::Proxy;
 use crate::stored_spans::decode;
 
@@ -26,113 +28,121 @@ use crate::stored_spans::decode;
 const DEPENDENCY_TRACES: u32 = 500;
 
 /// `GET /api/traces?service=…` or `?traceID=…`
-pub(super) async fn traces(
+pub(super) async fn find_traces(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let mut ids = context.params.all("traceID").map(trace_id).collect::<Result<Vec<_>, Error>>()?;
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
+        let mut ids = context.params.all("traceID").map(parse_trace_id).collect::<Result<Vec<_>, Error>>()?;
         if ids.len() as u64 > MAX_TRACES {
-            return Err(Error::parameter("traceID", format!("at most {MAX_TRACES} are allowed")));
+            return Err(Error::invalid_parameter(
+                "traceID",
+                format!("at most {MAX_TRACES} trace IDs are allowed"),
+            ));
         }
         let (mut limit, mut missing) = (0, vec![]);
-        let query = if ids.is_empty() { Some(query(&context)?) } else { None };
-        let queries = proxy.span_queries(&context).await?;
+        let query = if ids.is_empty() { Some(parse_search(&context)?) } else { None };
+        let queries = proxy.start_trace_query(&context).await?;
         if let Some(query) = query {
             limit = u64::from(query.limit);
-            let found = queries.search(query).await?;
-            ids = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
-            missing = found.missing;
+            let result = queries.search(query).await?;
+            ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
+            missing = result.missing;
         }
-        let loads = ids.into_iter().map(|id| load(&queries, id));
-        let loaded: Vec<Option<Trace>> =
+        let loads = ids.into_iter().map(|id| load_trace(&queries, id));
+        let loaded: Vec<Option<JaegerTrace>> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         let traces = loaded.into_iter().flatten().collect();
-        let answer = enveloped_traces(traces, limit, queries.missing_shards(missing));
-        Ok(answer.leaving_out(queries.left_out()).holding(queries))
+        let response = traces_response(traces, limit, queries.missing_shards(missing));
+        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// `GET /api/traces/{id}`. The optional time range is only a hint for storage backends. It is ignored because
 /// Grafana sends it in milliseconds and Jaeger's own clients send it in microseconds.
-pub(super) async fn trace(
+pub(super) async fn get_trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let id = trace_id(&id)?;
-        let queries = proxy.span_queries(&context).await?;
-        match load(&queries, id).await? {
-            Some(trace) => Ok(enveloped_traces(vec![trace], 0, queries.missing_shards(vec![]))
-                .leaving_out(queries.left_out())
-                .holding(queries)),
-            None => Err(queries.no_trace(&id, || "trace not found".to_owned())),
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
+        let id = parse_trace_id(&id)?;
+        let queries = proxy.start_trace_query(&context).await?;
+        match load_trace(&queries, id).await? {
+            Some(trace) => Ok(traces_response(vec![trace], 0, queries.missing_shards(vec![]))
+                .with_omitted_spans(queries.omitted_spans())
+                .with_resources(queries)),
+            None => Err(queries.trace_not_found(&id, || "trace not found".to_owned())),
         }
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// Loads a trace and converts it to Jaeger's model. Returns `None` if the trace does not exist.
-async fn load(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
-    let found = queries.trace(id).await?;
-    if found.spans.is_empty() {
+async fn load_trace(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<JaegerTrace>, Error> {
+    let result = queries.load_trace(id).await?;
+    if result.spans.is_empty() {
         return Ok(None);
     }
-    let trace = Trace::new(id, &found.spans)?;
-    Ok(Some(trace.warned(found.warning())))
+    let trace = JaegerTrace::new(id, &result.spans)?;
+    Ok(Some(trace.with_warning(result.warning())))
 }
 
-pub(super) fn query(context: &RequestContext) -> Result<SearchQuery, Error> {
+pub(super) fn parse_search(context: &RequestContext) -> Result<SearchQuery, Error> {
     let params = &context.params;
     let service = params.get("service");
     if service.is_empty() {
-        return Err(Error::parameter("service", "name a service"));
+        return Err(Error::invalid_parameter("service", "a service name is required"));
     }
-    let wanted = Wanted {
+    let criteria = SearchCriteria {
         service,
         operation: params.get("operation"),
-        tags: tags(context)?,
-        min_duration: duration("minDuration", params.get("minDuration"))?,
-        max_duration: duration("maxDuration", params.get("maxDuration"))?,
+        tags: parse_tag_params(context)?,
+        min_duration: parse_duration("minDuration", params.get("minDuration"))?,
+        max_duration: parse_duration("maxDuration", params.get("maxDuration"))?,
     };
-    Ok(all_of(wanted.conditions()?, time_range(context)?, limit("limit", params.count("limit")?)?))
+    Ok(build_search_query(
+        criteria.into_conditions()?,
+        parse_time_range(context)?,
+        resolve_limit("limit", params.count("limit")?)?,
+    ))
 }
 
 /// Parses the parameters `tags={"key":"value"}` and `tag=key:value`.
-fn tags(context: &RequestContext) -> Result<BTreeMap<String, String>, Error> {
+fn parse_tag_params(context: &RequestContext) -> Result<BTreeMap<String, String>, Error> {
     let mut tags = BTreeMap::new();
     for text in context.params.all("tags").filter(|text| !text.is_empty()) {
-        tags.extend(conditions::tags("tags", text)?);
+        tags.extend(conditions::parse_tags("tags", text)?);
     }
     for text in context.params.all("tag") {
-        let pair = text.split_once(':').ok_or_else(|| Error::parameter("tag", "write it as key:value"))?;
+        let pair =
+            text.split_once(':').ok_or_else(|| Error::invalid_parameter("tag", "expected key:value"))?;
         tags.insert(pair.0.to_owned(), pair.1.to_owned());
     }
     Ok(tags)
 }
 
 /// Parses `start` and `end` in microseconds and returns them in nanoseconds. Zero means unbounded.
-fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
+fn parse_time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
     let start_ns = context.params.count("start")?.saturating_mul(1000);
     let end_ns = match context.params.count("end")? {
         0 => 0,
         end => end.saturating_mul(1000).saturating_add(999),
     };
     if end_ns > 0 && start_ns > end_ns {
-        return Err(Error::parameter("end", "end must not be before start"));
+        return Err(Error::invalid_parameter("end", "end must not be before start"));
     }
     Ok((start_ns, end_ns))
 }
 
 /// `GET /api/dependencies?endTs=…&lookback=…`, both in milliseconds. Counts the calls between services in the
 /// newest traces.
-pub(super) async fn dependencies(
+pub(super) async fn get_dependencies(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
         let end_ms = match context.params.count("endTs")? {
             0 => u64::try_from(context.now_ms).unwrap_or(0),
             end_ms => end_ms,
@@ -143,39 +153,39 @@ pub(super) async fn dependencies(
         };
         let nanos = |ms: u64| ms.saturating_mul(1_000_000);
         let range = (nanos(end_ms.saturating_sub(lookback_ms)), nanos(end_ms));
-        let queries = proxy.span_queries(&context).await?;
-        let calls = calls(&queries, range).await?;
+        let queries = proxy.start_trace_query(&context).await?;
+        let calls = load_dependencies(&queries, range).await?;
         let links: Vec<Value> = calls
             .items
             .into_iter()
             .map(|((parent, child), calls)| json!({ "parent": parent, "child": child, "callCount": calls }))
             .collect();
-        Ok(enveloped(&links, 0, calls.missing))
+        Ok(list_response(&links, 0, calls.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// Counts the calls between services in the newest traces of `range`, which is in nanoseconds.
-pub(super) async fn calls(
+pub(super) async fn load_dependencies(
     queries: &TraceQueryExecutor<'_>,
     range: (u64, u64),
 ) -> Result<PartialList<((String, String), u64)>, Error> {
-    let found = queries.search(all_of(vec![], range, DEPENDENCY_TRACES)).await?;
-    let ids = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
+    let result = queries.search(build_search_query(vec![], range, DEPENDENCY_TRACES)).await?;
+    let ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let items = count_calls(queries, ids).await?.into_iter().collect();
-    Ok(PartialList { items, missing: queries.missing_shards(found.missing) })
+    Ok(PartialList { items, missing: queries.missing_shards(result.missing) })
 }
 
 async fn count_calls(
     queries: &TraceQueryExecutor<'_>,
     ids: Vec<TraceId>,
 ) -> Result<BTreeMap<(String, String), u64>, Error> {
-    let loads = futures::stream::iter(ids.into_iter().map(|id| queries.trace_with_memory(id)))
+    let loads = futures::stream::iter(ids.into_iter().map(|id| queries.load_trace_with_memory(id)))
         .buffer_unordered(MAX_CONCURRENT_LOADS);
     let mut calls = BTreeMap::new();
     let mut loads = std::pin::pin!(loads);
     while let Some(trace) = loads.next().await {
-        let (trace, _held) = trace?;
+        let (trace, _memory) = trace?;
         add_calls(&trace.spans, &mut calls)?;
     }
     Ok(calls)
@@ -187,10 +197,10 @@ fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) 
     let (mut services, mut edges) = (HashMap::new(), Vec::with_capacity(spans.len()));
     for record in spans {
         let service = match resources.get(&record.resource) {
-            Some(place) => *place,
+            Some(index) => *index,
             None => {
                 let resource = decode::<Resource>(&record.resource)?;
-                names.push(shown_service(super::convert::service(&resource)).to_owned());
+                names.push(to_jaeger_service(super::convert::resource_service_name(&resource)).to_owned());
                 resources.insert(&record.resource, names.len() - 1);
                 names.len() - 1
             }
@@ -200,7 +210,7 @@ fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) 
         services.insert(record.span_id, service);
         edges.extend(<[u8; 8]>::try_from(parent.as_slice()).ok().map(|parent| (parent, service)));
     }
-    let name = |place: &usize| names.get(*place).map(String::as_str);
+    let name = |index: &usize| names.get(*index).map(String::as_str);
     for (parent, child) in &edges {
         let Some(child) = name(child) else { continue };
         if let Some(parent) = services.get(parent).and_then(name).filter(|parent| *parent != child) {
@@ -212,27 +222,34 @@ fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) 
 
 #[cfg(test)]
 mod tests {
-    use tricord_fragment::trace::{Comparison, Operand};
+    use tricord_fragment::trace::{ComparisonOp, ConditionValue};
 
     use super::*;
-    use crate::api::context::Origin;
-    use crate::api::params::Params;
+    use crate::api::context::GrafanaOrigin;
+    use crate::api::params::RequestParams;
     use crate::http_status::HttpStatus;
 
-    fn ask(text: &str) -> Result<SearchQuery, Error> {
-        let params = Params::parse(&[text.as_bytes()]);
-        query(&RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: 0 })
+    fn parse(text: &str) -> Result<SearchQuery, Error> {
+        let params = RequestParams::parse(&[text.as_bytes()]);
+        parse_search(&RequestContext {
+            tenants: Default::default(),
+            params,
+            origin: GrafanaOrigin::default(),
+            now_ms: 0,
+        })
     }
 
     #[test]
-    fn parameters_become_conditions() {
-        let found = ask("service=shop&operation=GET+%2F&tags=%7B%22error%22%3A%22true%22%2C%22n%22%3A5%7D\
-                         &minDuration=1.2ms&maxDuration=2s&limit=7&start=1000&end=2000")
+    fn converts_parameters_to_conditions() {
+        let result = parse(
+            "service=shop&operation=GET+%2F&tags=%7B%22error%22%3A%22true%22%2C%22n%22%3A5%7D\
+                         &minDuration=1.2ms&maxDuration=2s&limit=7&start=1000&end=2000",
+        )
         .unwrap();
-        let shown: Vec<String> =
-            found.conditions.iter().map(|c| format!("{:?} {:?} {:?}", c.field, c.op, c.value)).collect();
+        let conditions: Vec<String> =
+            result.conditions.iter().map(|c| format!("{:?} {:?} {:?}", c.field, c.op, c.value)).collect();
         assert_eq!(
-            shown,
+            conditions,
             [
                 r#"Resource("service.name") Equal Text("shop")"#,
                 r#"Name Equal Text("GET /")"#,
@@ -242,14 +259,20 @@ mod tests {
                 "Duration LessOrEqual Int(2000000000)",
             ]
         );
-        assert_eq!((found.limit, found.start_ns, found.end_ns), (7, 1_000_000, 2_000_999));
-        assert_eq!(ask("service=a&tag=k:v:w").unwrap().conditions[1].value, Operand::Text("v:w".into()));
-        assert_eq!(ask("service=OTLPResourceNoServiceName").unwrap().conditions[0].op, Comparison::NotExists);
+        assert_eq!((result.limit, result.start_ns, result.end_ns), (7, 1_000_000, 2_000_999));
+        assert_eq!(
+            parse("service=a&tag=k:v:w").unwrap().conditions[1].value,
+            ConditionValue::Text("v:w".into())
+        );
+        assert_eq!(
+            parse("service=OTLPResourceNoServiceName").unwrap().conditions[0].op,
+            ComparisonOp::NotExists
+        );
     }
 
     #[test]
-    fn mistakes_are_named() {
-        for wrong in [
+    fn rejects_invalid_parameters() {
+        for invalid in [
             "",
             "service=a&limit=9999",
             "service=a&tags=x",
@@ -257,7 +280,7 @@ mod tests {
             "service=a&minDuration=5",
             "service=a&minDuration=2s&maxDuration=1s",
         ] {
-            assert_eq!(ask(wrong).unwrap_err().kind().status(), 400, "{wrong}");
+            assert_eq!(parse(invalid).unwrap_err().kind().status(), 400, "{invalid}");
         }
     }
 }

@@ -6,59 +6,59 @@ use axum::extract::{Path, State};
 use serde_json::{Value, json};
 use tricord_proxy_engine::Error;
 
-use super::envelope::{Failure, enveloped};
-use super::service_name::{asked_service, service_names};
+use super::envelope::{JaegerError, list_response};
+use super::service_name::{from_jaeger_service, service_names};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
 /// `GET /api/services`
-pub(super) async fn services(
+pub(super) async fn list_services(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let found = proxy.span_queries(&context).await?.services().await?;
-        let names: Vec<Value> = service_names(&found.items).into_iter().map(Value::from).collect();
-        Ok(enveloped(&names, 0, found.missing))
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
+        let result = proxy.start_trace_query(&context).await?.list_services().await?;
+        let names: Vec<Value> = service_names(&result.items).into_iter().map(Value::from).collect();
+        Ok(list_response(&names, 0, result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// `GET /api/services/{service}/operations`
-pub(super) async fn operation_names(
+pub(super) async fn list_operation_names(
     State(proxy): State<Proxy>,
     Path(service): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let service = asked_service(&service);
-        let found = proxy.span_queries(&context).await?.operations(service).await?;
-        let of_service = found.items.iter().filter(|operation| operation.service == service);
-        let names: BTreeSet<&str> = of_service.map(|operation| operation.name.as_str()).collect();
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
+        let service = from_jaeger_service(&service);
+        let result = proxy.start_trace_query(&context).await?.list_operations(service).await?;
+        let service_operations = result.items.iter().filter(|operation| operation.service == service);
+        let names: BTreeSet<&str> = service_operations.map(|operation| operation.name.as_str()).collect();
         let names: Vec<Value> = names.into_iter().map(Value::from).collect();
-        Ok(enveloped(&names, 0, found.missing))
+        Ok(list_response(&names, 0, result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// `GET /api/operations?service=…&spanKind=…`
-pub(super) async fn operations(
+pub(super) async fn list_operations(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, JaegerError> {
+    let execute = async {
         let service = context.params.get("service");
         if service.is_empty() {
-            return Err(Error::parameter("service", "name a service"));
+            return Err(Error::invalid_parameter("service", "a service name is required"));
         }
-        let (service, kind) = (asked_service(service), context.params.get("spanKind"));
-        let found = proxy.span_queries(&context).await?.operations(service).await?;
-        let of_service = found.items.iter().filter(|operation| operation.service == service);
-        let of_kind = of_service.filter(|operation| kind.is_empty() || operation.kind == kind);
+        let (service, kind) = (from_jaeger_service(service), context.params.get("spanKind"));
+        let result = proxy.start_trace_query(&context).await?.list_operations(service).await?;
+        let service_operations = result.items.iter().filter(|operation| operation.service == service);
+        let matching = service_operations.filter(|operation| kind.is_empty() || operation.kind == kind);
         let operations: Vec<Value> =
-            of_kind.map(|operation| json!({ "name": operation.name, "spanKind": operation.kind })).collect();
-        Ok(enveloped(&operations, 0, found.missing))
+            matching.map(|operation| json!({ "name": operation.name, "spanKind": operation.kind })).collect();
+        Ok(list_response(&operations, 0, result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }

@@ -8,23 +8,24 @@ use prost::Message;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 
-use super::convert::Trace;
-use super::envelope::{Failure, enveloped_traces};
+use super::convert::JaegerTrace;
+use super::envelope::{JaegerError, traces_response};
 use crate::api::response::ApiResponse;
 
-const MAX_BYTES: usize = 32 << 20;
+const MAX_BODY_BYTES: usize = 32 << 20;
 
 /// Converts the OTLP JSON in `body` to Jaeger traces. Nothing is stored.
-pub(super) async fn transform(body: Body) -> Result<ApiResponse, Failure> {
-    let refused =
-        |why: &dyn std::fmt::Display| Error::BadData(format!("cannot read the spans as OTLP's JSON: {why}"));
-    let body = to_bytes(body, MAX_BYTES).await.map_err(|error| refused(&error))?;
-    let data = tricord_runtime::blocking(move || serde_json::from_slice(&body).map(traces));
-    let traces = data.await.map_err(|error| refused(&error))??;
-    Ok(enveloped_traces(traces, 0, vec![]))
+pub(super) async fn transform(body: Body) -> Result<ApiResponse, JaegerError> {
+    let invalid_body = |reason: &dyn std::fmt::Display| {
+        Error::BadData(format!("cannot parse the spans as OTLP JSON: {reason}"))
+    };
+    let body = to_bytes(body, MAX_BODY_BYTES).await.map_err(|error| invalid_body(&error))?;
+    let data = tricord_runtime::blocking(move || serde_json::from_slice(&body).map(group_by_trace));
+    let traces = data.await.map_err(|error| invalid_body(&error))??;
+    Ok(traces_response(traces, 0, vec![]))
 }
 
-fn traces(data: TracesData) -> Result<Vec<Trace>, Error> {
+fn group_by_trace(data: TracesData) -> Result<Vec<JaegerTrace>, Error> {
     let mut by_trace: BTreeMap<TraceId, Vec<SpanRecord>> = BTreeMap::new();
     for group in data.resource_spans {
         let resource = group.resource.unwrap_or_default().encode_to_vec();
@@ -49,7 +50,7 @@ fn traces(data: TracesData) -> Result<Vec<Trace>, Error> {
     }
     let sorted = by_trace.into_iter().map(|(id, mut spans)| {
         spans.sort_by_key(|span| span.start_ns);
-        Trace::new(id, &spans)
+        JaegerTrace::new(id, &spans)
     });
     sorted.collect()
 }
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_spans_of_a_file_are_told_apart_by_trace() {
+    fn groups_uploaded_spans_by_trace() {
         let span = |trace: &str, id: &str| {
             json!({
                 "traceId": trace.repeat(16), "spanId": id.repeat(8), "name": id, "kind": 2,
@@ -75,18 +76,18 @@ mod tests {
         let data = json!({
             "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "scope": scope, "spans": spans }] }],
         });
-        let read = |trace: Trace| -> Value {
+        let render = |trace: JaegerTrace| -> Value {
             let (mut parts, mut out) = (trace.into_parts(), Vec::new());
             while parts(&mut out).unwrap() {}
             serde_json::from_slice(&out).unwrap()
         };
-        let traces = traces(serde_json::from_value(data).unwrap()).unwrap();
-        let traces: Vec<Value> = traces.into_iter().map(read).collect();
-        let shown: Vec<_> = traces
+        let traces = group_by_trace(serde_json::from_value(data).unwrap()).unwrap();
+        let traces: Vec<Value> = traces.into_iter().map(render).collect();
+        let span_counts: Vec<_> = traces
             .iter()
             .map(|trace| (&trace["traceID"], trace["spans"].as_array().unwrap().len()))
             .collect();
-        assert_eq!(shown, [(&json!("0a".repeat(16)), 2), (&json!("0b".repeat(16)), 1)]);
+        assert_eq!(span_counts, [(&json!("0a".repeat(16)), 2), (&json!("0b".repeat(16)), 1)]);
         assert_eq!(traces[1]["processes"]["p1"]["serviceName"], "shop");
         assert_eq!(traces[1]["spans"][0]["duration"], 5);
     }

@@ -12,41 +12,44 @@ use serde_json::{Value, json};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::{PartialList, Search};
+use tricord_proxy_engine::traceql::{PartialList, TraceSearchRequest};
 
-use super::conditions::{self, MAX_CONCURRENT_LOADS, Wanted, all_of, duration, filtered, limit};
-use super::service_name::{asked_service, root_service, service_names, shown_service};
+use super::conditions::{
+    self, MAX_CONCURRENT_LOADS, SearchCriteria, build_filter_search, build_search_query, parse_duration,
+    resolve_limit,
+};
+use super::service_name::{from_jaeger_service, root_service, service_names, to_jaeger_service};
 use crate::api::context::RequestContext;
 use crate::api::otlp;
-use crate::api::params::rfc3339;
-use crate::api::reply::respond_trace;
+use crate::api::params::parse_rfc3339;
+use crate::api::reply::trace_error_response;
 use crate::api::response::ApiResponse;
-use crate::api::traces::trace_id;
+use crate::api::traces::parse_trace_id;
 use crate::state::Proxy;
-use crate::stored_spans::{ResourceGroup, grouped};
+use crate::stored_spans::{ResourceGroup, group_spans};
 
 /// The routes, relative to `/jaeger/api/v3`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/services", get(services))
-        .route("/operations", get(operations))
-        .route("/trace-summaries", get(summaries))
-        .route("/traces", get(traces))
-        .route("/traces/{id}", get(trace))
+        .route("/services", get(list_services))
+        .route("/operations", get(list_operations))
+        .route("/trace-summaries", get(find_summaries))
+        .route("/traces", get(find_traces))
+        .route("/traces/{id}", get(get_trace))
 }
 
 /// An error that is rendered in the format of API v3.
-struct Failure(Error);
+struct JaegerV3Error(Error);
 
-impl From<Error> for Failure {
+impl From<Error> for JaegerV3Error {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for JaegerV3Error {
     fn into_response(self) -> Response {
-        respond_trace(&self.0, |status| {
+        trace_error_response(&self.0, |status| {
             ApiResponse::json(
                 &json!({ "error": { "httpCode": status.as_u16(), "message": self.0.to_string() } }),
             )
@@ -55,7 +58,7 @@ impl IntoResponse for Failure {
 }
 
 /// Returns the parameter with the camel case `name`, falling back to its older snake case spelling.
-fn get_either<'a>(context: &'a RequestContext, name: &str) -> &'a str {
+fn get_camel_or_snake_case<'a>(context: &'a RequestContext, name: &str) -> &'a str {
     match context.params.get(name) {
         "" => {
             let snake = name.chars().fold(String::new(), |mut snake, c| {
@@ -72,64 +75,73 @@ fn get_either<'a>(context: &'a RequestContext, name: &str) -> &'a str {
 }
 
 /// `GET /services`
-async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let found = proxy.span_queries(&context).await?.services().await?;
-        Ok(ApiResponse::json(&json!({ "services": service_names(&found.items) }))
-            .with_missing_shards(found.missing))
+async fn list_services(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, JaegerV3Error> {
+    let execute = async {
+        let result = proxy.start_trace_query(&context).await?.list_services().await?;
+        Ok(ApiResponse::json(&json!({ "services": service_names(&result.items) }))
+            .with_missing_shards(result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// `GET /operations?service=…&spanKind=…`
-async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (service, kind) = (context.params.get("service"), get_either(&context, "spanKind"));
-        let found = operations_of(&proxy, &context, service, (kind, "internal")).await?;
+async fn list_operations(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, JaegerV3Error> {
+    let execute = async {
+        let (service, kind) = (context.params.get("service"), get_camel_or_snake_case(&context, "spanKind"));
+        let result = fetch_operations(&proxy, &context, service, (kind, "internal")).await?;
         let operations: Vec<Value> =
-            found.items.iter().map(|(name, kind)| json!({ "name": name, "spanKind": kind })).collect();
-        Ok(ApiResponse::json(&json!({ "operations": operations })).with_missing_shards(found.missing))
+            result.items.iter().map(|(name, kind)| json!({ "name": name, "spanKind": kind })).collect();
+        Ok(ApiResponse::json(&json!({ "operations": operations })).with_missing_shards(result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// Returns the name and span kind of each operation of `service`, or an empty list if `service` is empty. A
 /// non-empty `kind_filter` selects one kind. Spans without a kind are reported as `default_kind`.
-pub(super) async fn operations_of(
+pub(super) async fn fetch_operations(
     proxy: &Proxy,
     context: &RequestContext,
     service: &str,
-    (wanted, unset): (&str, &str),
+    (kind_filter, default_kind): (&str, &str),
 ) -> Result<PartialList<(String, String)>, Error> {
     if service.is_empty() {
         return Ok(PartialList { items: Vec::new(), missing: Vec::new() });
     }
-    let service = asked_service(service);
-    let found = proxy.span_queries(context).await?.operations(service).await?;
-    let of_service = found.items.into_iter().filter(|operation| operation.service == service);
-    let operations = of_service.filter_map(|operation| {
-        let kind = if operation.kind.is_empty() { unset.to_owned() } else { operation.kind };
-        (wanted.is_empty() || wanted == kind).then_some((operation.name, kind))
+    let service = from_jaeger_service(service);
+    let result = proxy.start_trace_query(context).await?.list_operations(service).await?;
+    let service_operations = result.items.into_iter().filter(|operation| operation.service == service);
+    let operations = service_operations.filter_map(|operation| {
+        let kind = if operation.kind.is_empty() { default_kind.to_owned() } else { operation.kind };
+        (kind_filter.is_empty() || kind_filter == kind).then_some((operation.name, kind))
     });
     // Deduplicate, because `default_kind` may equal the kind of another span with the same name.
     let operations: BTreeSet<_> = operations.collect();
-    Ok(PartialList { items: operations.into_iter().collect(), missing: found.missing })
+    Ok(PartialList { items: operations.into_iter().collect(), missing: result.missing })
 }
 
 /// `GET /trace-summaries?query.…`
-async fn summaries(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let query = query(&context)?;
-        let found = query.run(&proxy.span_queries(&context).await?).await?;
-        let summaries: Vec<Value> = found.items.iter().map(summary).collect();
-        Ok(ApiResponse::json(&json!({ "summaries": summaries })).with_missing_shards(found.missing))
+async fn find_summaries(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, JaegerV3Error> {
+    let execute = async {
+        let search = parse_search(&context)?;
+        let result = search.run(&proxy.start_trace_query(&context).await?).await?;
+        let summaries: Vec<Value> = result.items.iter().map(summary_to_json).collect();
+        Ok(ApiResponse::json(&json!({ "summaries": summaries })).with_missing_shards(result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
-fn summary(trace: &TraceSummary) -> Value {
+fn summary_to_json(trace: &TraceSummary) -> Value {
     let services = trace.services.iter().map(|(name, spans, errors)| {
-        json!({ "name": shown_service(name), "spanCount": spans, "errorSpanCount": errors })
+        json!({ "name": to_jaeger_service(name), "spanCount": spans, "errorSpanCount": errors })
     });
     json!({
         "traceId": TraceId(trace.trace_id).to_string(),
@@ -145,89 +157,110 @@ fn summary(trace: &TraceSummary) -> Value {
 }
 
 /// `GET /traces?query.…`: returns complete traces.
-async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let query = query(&context)?;
-        let queries = proxy.span_queries(&context).await?;
-        let found = query.run(&queries).await?;
-        let ids: Vec<TraceId> = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
-        let loads = ids.into_iter().map(|id| queries.trace(id));
+async fn find_traces(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, JaegerV3Error> {
+    let execute = async {
+        let search = parse_search(&context)?;
+        let queries = proxy.start_trace_query(&context).await?;
+        let result = search.run(&queries).await?;
+        let ids: Vec<TraceId> = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
+        let loads = ids.into_iter().map(|id| queries.load_trace(id));
         let loaded: Vec<_> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         // Group each trace separately, because clients such as Grafana assume that a group contains only one
         // trace.
-        let groups = loaded.iter().flat_map(|trace| grouped(&trace.spans)).collect();
-        let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(found.missing));
-        Ok(answer.leaving_out(queries.left_out()).holding(queries))
+        let groups = loaded.iter().flat_map(|trace| group_spans(&trace.spans)).collect();
+        let response = traces_response(groups)?.with_missing_shards(queries.missing_shards(result.missing));
+        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
 /// `GET /traces/{id}`. The time range is ignored, as in the older API.
-async fn trace(
+async fn get_trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let id = trace_id(&id)?;
-        let queries = proxy.span_queries(&context).await?;
-        let groups = grouped(&queries.trace(id).await?.spans);
-        let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(vec![]));
-        Ok(answer.leaving_out(queries.left_out()).holding(queries))
+) -> Result<ApiResponse, JaegerV3Error> {
+    let execute = async {
+        let id = parse_trace_id(&id)?;
+        let queries = proxy.start_trace_query(&context).await?;
+        let groups = group_spans(&queries.load_trace(id).await?.spans);
+        let response = traces_response(groups)?.with_missing_shards(queries.missing_shards(vec![]));
+        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", execute).await?)
 }
 
-fn enveloped(groups: Vec<ResourceGroup>) -> Result<ApiResponse, Error> {
+fn traces_response(groups: Vec<ResourceGroup>) -> Result<ApiResponse, Error> {
     match groups.is_empty() {
         true => Err(Error::NotFound("no traces found".to_owned())),
-        false => {
-            Ok(ApiResponse::parts("application/json", otlp::json(groups, otlp::TraceEnvelope::Jaeger, None)))
-        }
+        false => Ok(ApiResponse::streamed(
+            "application/json",
+            otlp::render_json(groups, otlp::TraceEnvelope::Jaeger, None),
+        )),
     }
 }
 
-pub(super) fn query(context: &RequestContext) -> Result<Search, Error> {
+pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchRequest, Error> {
     let params = &context.params;
     let tags = match params.get("query.attributes") {
         "" => BTreeMap::new(),
-        text => conditions::tags("query.attributes", text)?,
+        text => conditions::parse_tags("query.attributes", text)?,
     };
-    let wanted = Wanted {
-        service: get_either(context, "query.serviceName"),
-        operation: get_either(context, "query.operationName"),
+    let criteria = SearchCriteria {
+        service: get_camel_or_snake_case(context, "query.serviceName"),
+        operation: get_camel_or_snake_case(context, "query.operationName"),
         tags,
-        min_duration: duration("query.durationMin", get_either(context, "query.durationMin"))?,
-        max_duration: duration("query.durationMax", get_either(context, "query.durationMax"))?,
+        min_duration: parse_duration(
+            "query.durationMin",
+            get_camel_or_snake_case(context, "query.durationMin"),
+        )?,
+        max_duration: parse_duration(
+            "query.durationMax",
+            get_camel_or_snake_case(context, "query.durationMax"),
+        )?,
     };
-    let range = (time_ns(context, "query.startTimeMin")?, time_ns(context, "query.startTimeMax")?);
+    let range =
+        (parse_time_ns(context, "query.startTimeMin")?, parse_time_ns(context, "query.startTimeMax")?);
     if range.1 > 0 && range.0 > range.1 {
-        return Err(Error::parameter("query.startTimeMax", "it must not be before query.startTimeMin"));
+        return Err(Error::invalid_parameter("query.startTimeMax", "must not be before query.startTimeMin"));
     }
-    let depth = match get_either(context, "query.searchDepth") {
+    let depth = match get_camel_or_snake_case(context, "query.searchDepth") {
         "" => params.get("query.num_traces"),
         text => text,
     };
     let depth = match depth {
         "" => 0,
-        text => text.parse().map_err(|_| Error::parameter("query.searchDepth", "give a number of traces"))?,
+        text => text
+            .parse()
+            .map_err(|_| Error::invalid_parameter("query.searchDepth", "expected a number of traces"))?,
     };
-    let limit = limit("query.searchDepth", depth)?;
+    let limit = resolve_limit("query.searchDepth", depth)?;
     let filter = match params.get("query.filter") {
-        "" => return Ok(Search::Older(all_of(wanted.conditions()?, range, limit))),
-        text => serde_json::from_str(text).map_err(|error| Error::parameter("query.filter", error))?,
+        "" => {
+            return Ok(TraceSearchRequest::Legacy(build_search_query(
+                criteria.into_conditions()?,
+                range,
+                limit,
+            )));
+        }
+        text => {
+            serde_json::from_str(text).map_err(|error| Error::invalid_parameter("query.filter", error))?
+        }
     };
-    filtered(&filter, &wanted, range, limit)
+    build_filter_search(&filter, &criteria, range, limit)
 }
 
 /// Parses a time parameter as Unix nanoseconds. Returns 0, which means unbounded, if it is not set.
-fn time_ns(context: &RequestContext, name: &str) -> Result<u64, Error> {
-    match get_either(context, name) {
+fn parse_time_ns(context: &RequestContext, name: &str) -> Result<u64, Error> {
+    match get_camel_or_snake_case(context, name) {
         "" => Ok(0),
-        text => match rfc3339(text) {
+        text => match parse_rfc3339(text) {
             Some(time) => Ok(u64::try_from(time.as_nanosecond()).unwrap_or(0)),
-            None => Err(Error::parameter(name, "give a time such as 2026-01-31T12:00:00Z")),
+            None => Err(Error::invalid_parameter(name, "expected a time such as 2026-01-31T12:00:00Z")),
         },
     }
 }
@@ -237,37 +270,41 @@ mod tests {
     use tricord_fragment::trace::SearchQuery;
 
     use super::*;
-    use crate::api::context::Origin;
-    use crate::api::params::Params;
+    use crate::api::context::GrafanaOrigin;
+    use crate::api::params::RequestParams;
     use crate::http_status::HttpStatus;
 
-    fn ask(text: &str) -> Result<SearchQuery, Error> {
-        let params = Params::parse(&[text.as_bytes()]);
-        let context =
-            RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: 0 };
-        match query(&context)? {
-            Search::Older(query) => Ok(query),
-            Search::Traceql(query) => panic!("{query:?}"),
+    fn parse(text: &str) -> Result<SearchQuery, Error> {
+        let params = RequestParams::parse(&[text.as_bytes()]);
+        let context = RequestContext {
+            tenants: Default::default(),
+            params,
+            origin: GrafanaOrigin::default(),
+            now_ms: 0,
+        };
+        match parse_search(&context)? {
+            TraceSearchRequest::Legacy(query) => Ok(query),
+            TraceSearchRequest::Traceql(query) => panic!("{query:?}"),
         }
     }
 
     #[test]
-    fn both_spellings_of_parameters_become_a_query() {
-        let found = ask("query.serviceName=shop&query.operationName=pay&query.searchDepth=7&query.durationMin=2ms\
+    fn accepts_camel_case_and_snake_case_parameters() {
+        let result = parse("query.serviceName=shop&query.operationName=pay&query.searchDepth=7&query.durationMin=2ms\
                          &query.startTimeMin=1970-01-01T00:00:01.5Z&query.startTimeMax=1970-01-01T00:00:03%2B00:00\
                          &query.attributes=%7B%22a%22%3A%22b%22%7D")
         .unwrap();
-        assert_eq!((found.conditions.len(), found.limit), (4, 7));
-        assert_eq!((found.start_ns, found.end_ns), (1_500_000_000, 3_000_000_000));
-        let old =
-            ask("query.service_name=shop&query.operation_name=pay&query.num_traces=7&query.duration_min=2ms\
+        assert_eq!((result.conditions.len(), result.limit), (4, 7));
+        assert_eq!((result.start_ns, result.end_ns), (1_500_000_000, 3_000_000_000));
+        let snake_case =
+            parse("query.service_name=shop&query.operation_name=pay&query.num_traces=7&query.duration_min=2ms\
                        &query.start_time_min=1970-01-01T00:00:01.5Z&query.start_time_max=1970-01-01T02:00:03+02:00\
                        &query.attributes=%7B%22a%22%3A%22b%22%7D")
             .unwrap();
-        assert_eq!(old, found);
-        let any = ask("").unwrap();
+        assert_eq!(snake_case, result);
+        let any = parse("").unwrap();
         assert_eq!((any.conditions.len(), any.limit, any.start_ns, any.end_ns), (0, 100, 0, 0));
-        for wrong in [
+        for invalid in [
             "query.filter=%7B%7D",
             "query.filter=x",
             "query.attributes=x",
@@ -277,12 +314,12 @@ mod tests {
             "query.durationMax=long",
             "query.startTimeMin=2026-01-02T00:00:00Z&query.startTimeMax=2026-01-01T00:00:00Z",
         ] {
-            assert_eq!(ask(wrong).unwrap_err().kind().status(), 400, "{wrong}");
+            assert_eq!(parse(invalid).unwrap_err().kind().status(), 400, "{invalid}");
         }
     }
 
     #[test]
-    fn a_summary_has_the_fields_that_the_ui_reads() {
+    fn summary_has_fields_required_by_ui() {
         let trace = TraceSummary {
             trace_id: [0xab; 16],
             root_service: "shop".into(),
@@ -301,9 +338,9 @@ mod tests {
             "spanCount": 3, "errorSpanCount": 1, "orphanSpanCount": 1,
             "services": [
                 { "name": "shop", "spanCount": 2, "errorSpanCount": 1 },
-                { "name": crate::api::traces::NO_SERVICE, "spanCount": 1, "errorSpanCount": 0 },
+                { "name": crate::api::traces::MISSING_SERVICE_NAME, "spanCount": 1, "errorSpanCount": 0 },
             ],
         });
-        assert_eq!(summary(&trace), expected);
+        assert_eq!(summary_to_json(&trace), expected);
     }
 }

@@ -13,77 +13,82 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql as plan;
-use tricord_proxy_engine::plan::logql::explain::{self as plan_of, LogRead};
-use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::plan::logql::explain::{self as explain_plan, LogRead};
+use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_series::StepGrid;
 
 use super::params;
-use super::response::{Failure, data_response, finish_response};
+use super::response::{LokiError, data_response, finish_response};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT, analyzes, wants_text, write_stats};
+use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, write_stats};
 use crate::api::response::ApiResponse;
-use crate::outgoing::whole;
-use crate::render::{ExplainedParts, explain_parts};
+use crate::outgoing::bytes_writer;
+use crate::render::{SubplanExplainOutput, render_subplans};
 use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// A parsed LogQL query with its time parameters.
 enum ExplainQuery {
-    Lines { log: LogExpr, query: LogLinesQuery, interval_ns: i64 },
-    Numbers { expr: MetricExpr, steps: StepGrid },
+    Log { log: LogExpr, query: LogLinesQuery, interval_ns: i64 },
+    Metric { expr: MetricExpr, steps: StepGrid },
 }
 
 impl ExplainQuery {
     /// Parses the request. A metric query is a range query if `start` or `since` is set, and an instant query
     /// otherwise.
-    fn read(context: &RequestContext) -> Result<Self, Error> {
-        let given = |name: &&str| !context.params.get(name).is_empty();
+    fn from_request(context: &RequestContext) -> Result<Self, Error> {
+        let is_set = |name: &&str| !context.params.get(name).is_empty();
         match parse(context.params.get("query"))? {
             Expr::Log(log) => {
-                let limit = params::lines(&context.params, "limit")?;
+                let limit = params::parse_line_limit(&context.params, "limit")?;
                 let forward = params::is_forward(&context.params)?;
-                let query = plan::lines(&log, params::range(context)?, limit, forward);
-                Ok(Self::Lines { log, query, interval_ns: params::interval(&context.params)? })
+                let query = plan::build_lines_query(&log, params::parse_range(context)?, limit, forward);
+                Ok(Self::Log { log, query, interval_ns: params::parse_interval(&context.params)? })
             }
-            Expr::Metric(expr) if ["start", "since"].iter().any(given) => {
-                let range = params::range(context)?;
-                Ok(Self::Numbers { expr, steps: plan::steps(range, params::step(context, range)?) })
+            Expr::Metric(expr) if ["start", "since"].iter().any(is_set) => {
+                let range = params::parse_range(context)?;
+                Ok(Self::Metric {
+                    expr,
+                    steps: plan::align_steps(range, params::parse_step(context, range)?),
+                })
             }
             Expr::Metric(expr) => {
-                let time_ns =
-                    params::time(&context.params, "time")?.unwrap_or_else(|| params::now_ns(context));
-                Ok(Self::Numbers { expr, steps: StepGrid::instant(time_ns) })
+                let time_ns = params::parse_time_param(&context.params, "time")?
+                    .unwrap_or_else(|| params::now_ns(context));
+                Ok(Self::Metric { expr, steps: StepGrid::instant(time_ns) })
             }
         }
     }
 
-    fn tree(&self, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
+    fn plan_tree(&self, now_ns: i64) -> Result<PlanStep<LogRead>, ParseError> {
         match self {
-            Self::Lines { log, query, .. } => plan_of::lines(log, query, now_ns),
-            Self::Numbers { expr, steps } => plan_of::numbers(expr, *steps, now_ns),
+            Self::Log { log, query, .. } => explain_plan::explain_log_query(log, query, now_ns),
+            Self::Metric { expr, steps } => explain_plan::explain_metric_query(expr, *steps, now_ns),
         }
     }
 
-    fn text(&self) -> String {
+    fn query_text(&self) -> String {
         match self {
-            Self::Lines { log, .. } => log.to_string(),
-            Self::Numbers { expr, .. } => expr.to_string(),
+            Self::Log { log, .. } => log.to_string(),
+            Self::Metric { expr, .. } => expr.to_string(),
         }
     }
 
     fn steps(&self) -> Option<StepGrid> {
         match self {
-            Self::Lines { .. } => None,
-            Self::Numbers { steps, .. } => Some(*steps),
+            Self::Log { .. } => None,
+            Self::Metric { steps, .. } => Some(*steps),
         }
     }
 
     /// Executes the query as the query endpoints do, and discards the result.
     async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Error> {
         match self {
-            Self::Lines { query, interval_ns, .. } => drop(logs.spaced_lines(query, interval_ns).await?),
-            Self::Numbers { expr, steps } => drop(logs.evaluate(expr, steps).await?),
+            Self::Log { query, interval_ns, .. } => {
+                drop(logs.query_lines_at_interval(query, interval_ns).await?)
+            }
+            Self::Metric { expr, steps } => drop(logs.evaluate(expr, steps).await?),
         }
         Ok(())
     }
@@ -94,26 +99,29 @@ impl ExplainQuery {
 pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let as_text = wants_text(&context)?;
-        let runs = analyzes(&context, &["time", "start", "end", "since"])?;
-        let question = ExplainQuery::read(&context)?;
-        let (query, steps) = (question.text(), question.steps());
-        let mut tree = question.tree(params::now_ns(&context))?;
-        let logs = proxy.logs(&context).await?;
-        logs.estimate(&mut tree).await?;
-        let ran = if runs { Some(measure(&logs, question).await?) } else { None };
-        let text = explain_parts(&ExplainedParts {
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let as_text = is_text_format(&context)?;
+        let analyze = should_analyze(&context, &["time", "start", "end", "since"])?;
+        let explain_query = ExplainQuery::from_request(&context)?;
+        let (query, steps) = (explain_query.query_text(), explain_query.steps());
+        let mut tree = explain_query.plan_tree(params::now_ns(&context))?;
+        let logs = proxy.start_log_query(&context).await?;
+        logs.estimate_reads(&mut tree).await?;
+        let stats = if analyze { Some(run_and_measure(&logs, explain_query).await?) } else { None };
+        let text = render_subplans(&SubplanExplainOutput {
             query: &query,
             steps: steps.map(|steps| steps.points as u64),
             tree: &tree,
-            ran: ran.as_ref(),
+            execution_stats: stats.as_ref(),
         });
         if as_text {
-            return Ok(finish_response(logs, ApiResponse::parts(TEXT, whole(text.into_bytes()))));
+            return Ok(finish_response(
+                logs,
+                ApiResponse::streamed(TEXT_CONTENT_TYPE, bytes_writer(text.into_bytes())),
+            ));
         }
-        let mut data = json!({ "query": query, "analyzed": runs, "tree": tree, "text": text });
+        let mut data = json!({ "query": query, "analyzed": analyze, "tree": tree, "text": text });
         if let Some(steps) = steps {
             data["grid"] = json!({
                 "start_ms": steps.start_ns.div_euclid(NANOS_PER_MS),
@@ -122,21 +130,24 @@ pub(super) async fn explain(
                 "steps": steps.points,
             });
         }
-        if let Some(ran) = &ran {
-            write_stats(ran, &tree, &mut data, costs);
+        if let Some(stats) = &stats {
+            write_stats(stats, &tree, &mut data, render_fragment_stats);
         }
-        Ok(data_response(logs, whole(data.to_string().into_bytes())))
+        Ok(data_response(logs, bytes_writer(data.to_string().into_bytes())))
     };
-    Ok(proxy.observe("explain", answer).await?)
+    Ok(proxy.observe("explain", execute).await?)
 }
 
-async fn measure(logs: &LogQueryExecutor<'_>, question: ExplainQuery) -> Result<ExecutionStats, Error> {
+async fn run_and_measure(
+    logs: &LogQueryExecutor<'_>,
+    explain_query: ExplainQuery,
+) -> Result<ExecutionStats, Error> {
     let started = Instant::now();
-    question.run(logs).await?;
+    explain_query.run(logs).await?;
     Ok(logs.take_execution_stats(started))
 }
 
-fn costs(stats: &FragmentStats) -> Value {
+fn render_fragment_stats(stats: &FragmentStats) -> Value {
     json!({
         "lines": stats.lines,
         "stored_bytes": stats.bytes,

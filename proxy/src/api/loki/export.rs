@@ -14,13 +14,13 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
-use tricord_fragment::log::{LogLine, LogLines, LogLinesQuery, LogPlace};
+use tricord_fragment::log::{LogCursor, LogLine, LogLines, LogLinesQuery};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingShard, missing_text};
+use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 
 use super::{params, render};
 use crate::api::context::RequestContext;
@@ -28,18 +28,18 @@ use crate::api::reply::ErrorReply;
 use crate::state::Proxy;
 
 /// Maximum number of lines in the first page.
-const FIRST_PAGE: u32 = 2000;
+const FIRST_PAGE_LINES: u32 = 2000;
 /// Later pages are sized to contain about this many bytes.
-const PAGE_BYTES: u64 = 8 << 20;
+const TARGET_PAGE_BYTES: u64 = 8 << 20;
 /// Maximum growth from one page to the next, because later lines may be longer.
-const GROWTH: u64 = 8;
+const MAX_PAGE_GROWTH_FACTOR: u64 = 8;
 /// Minimum time range of a page.
-const MIN_SPAN_NS: i64 = 1_000_000;
+const MIN_PAGE_DURATION_NS: i64 = 1_000_000;
 /// Time for the error trailer to reach the client before the connection is aborted.
-const FAREWELL: Duration = Duration::from_millis(200);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// The state of a running export.
-struct Export {
+struct LogExport {
     proxy: Proxy,
     context: RequestContext,
     /// The query of the most recent page, with `from` set to the start of the next page.
@@ -47,31 +47,31 @@ struct Export {
     /// The time range that remains to be exported.
     range: LogRange,
     /// The length of the next page's time range.
-    span_ns: i64,
+    page_duration_ns: i64,
     /// Maximum number of lines in the next page.
-    page: u32,
+    page_line_limit: u32,
     /// Number of lines left until the request's `limit`.
-    wanted: u64,
-    lines: u64,
+    remaining_lines: u64,
+    exported_lines: u64,
     /// The cursor of the last exported line.
     cursor: Option<String>,
     /// Whether the export continues when shards are unavailable.
     allows_partial: bool,
     missing: Vec<MissingShard>,
     /// The memory reservation for the page that is being sent.
-    held: QueryResources,
+    resources: QueryResources,
     started: Instant,
-    state: Next,
+    state: ExportState,
 }
 
 /// Determines what the response body yields next.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
-    Page,
+enum ExportState {
+    Streaming,
     /// The body is complete.
-    End,
+    Finished,
     /// The export failed, and the connection is about to be aborted.
-    Break,
+    Aborting,
 }
 
 /// `GET|POST /api/v1/logs/export`
@@ -79,215 +79,230 @@ pub(in crate::api) async fn export(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<Response, ErrorReply> {
-    let mut export = Export::read(&proxy, context)?;
+    let mut export = LogExport::from_request(&proxy, context)?;
     // Fetch the first lines before responding, so that an early failure gets an ordinary error response.
-    let first = export.text().await.inspect_err(|error| export.count(error.kind().as_str()))?;
+    let first =
+        export.next_chunk().await.inspect_err(|error| export.record_outcome(error.kind().as_str()))?;
     let headers = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
-    Ok((headers, Body::from_stream(export.body(first))).into_response())
+    Ok((headers, Body::from_stream(export.into_body_stream(first))).into_response())
 }
 
-impl Export {
-    fn read(proxy: &Proxy, context: RequestContext) -> Result<Self, Error> {
+impl LogExport {
+    fn from_request(proxy: &Proxy, context: RequestContext) -> Result<Self, Error> {
         let params = &context.params;
         let Expr::Log(log) = parse(params.get("query"))? else {
-            return Err(Error::BadData("only lines can be exported: give a selector".to_owned()));
+            return Err(Error::BadData("export requires a log query, not a metric query".to_owned()));
         };
         let forward = params.get("direction").is_empty() || params::is_forward(params)?;
         let cursor = match params.get("cursor") {
             "" => None,
-            text => Some(read_cursor(text).ok_or_else(|| {
-                Error::parameter("cursor", format!("{text:?} is none: give that of an exported line"))
+            text => Some(parse_cursor(text).ok_or_else(|| {
+                Error::invalid_parameter(
+                    "cursor",
+                    format!("{text:?} is not a valid cursor: use the cursor of an exported line"),
+                )
             })?),
         };
         // A cursor replaces `start`, or `end` in a backward export.
         let range = match cursor {
             Some(line) if forward => {
-                let end_ns = params::time(params, "end")?.unwrap_or_else(|| params::now_ns(&context));
+                let end_ns =
+                    params::parse_time_param(params, "end")?.unwrap_or_else(|| params::now_ns(&context));
                 LogRange { start_ns: line.time_ns, end_ns }
             }
-            Some(line) => params::range_until(&context, line.time_ns.saturating_add(1))?,
-            None => params::range(&context)?,
+            Some(line) => params::parse_range_ending_at(&context, line.time_ns.saturating_add(1))?,
+            None => params::parse_range(&context)?,
         };
         let first_ns = if forward { range.start_ns } else { range.end_ns };
         let from = match cursor {
-            Some(line) => LogPlace { before: line.before + u64::from(forward), ..line },
-            None => LogPlace { time_ns: first_ns, stream: 0, before: 0 },
+            Some(line) => LogCursor { preceding_lines: line.preceding_lines + u64::from(forward), ..line },
+            None => LogCursor { time_ns: first_ns, stream: 0, preceding_lines: 0 },
         };
-        let wanted = params::count(params, "limit", u64::MAX)?;
-        let query = LogLinesQuery { from: Some(from), ..plan::lines(&log, range, 0, forward) };
+        let remaining_lines = params::parse_positive_count(params, "limit", u64::MAX)?;
+        let query = LogLinesQuery { cursor: Some(from), ..plan::build_lines_query(&log, range, 0, forward) };
         Ok(Self {
             proxy: proxy.clone(),
             query,
             range,
-            span_ns: i64::MAX,
-            page: FIRST_PAGE,
-            wanted,
-            lines: 0,
-            cursor: cursor.map(write_cursor),
+            page_duration_ns: i64::MAX,
+            page_line_limit: FIRST_PAGE_LINES,
+            remaining_lines,
+            exported_lines: 0,
+            cursor: cursor.map(format_cursor),
             allows_partial: !params.get("partial_response").is_empty() && !context.denies_partial(),
             missing: vec![],
-            held: QueryResources::default(),
+            resources: QueryResources::default(),
             started: Instant::now(),
-            state: Next::Page,
+            state: ExportState::Streaming,
             context,
         })
     }
 
     /// Returns the next non-empty chunk of the body. The last chunk ends with the trailer.
-    async fn text(&mut self) -> Result<Vec<u8>, Error> {
+    async fn next_chunk(&mut self) -> Result<Vec<u8>, Error> {
         loop {
-            let text = self.page().await?;
-            if !text.is_empty() {
-                return Ok(text);
+            let chunk = self.render_next_page().await?;
+            if !chunk.is_empty() {
+                return Ok(chunk);
             }
         }
     }
 
-    async fn page(&mut self) -> Result<Vec<u8>, Error> {
-        self.held = QueryResources::default();
-        let (lines, missing, mut held) = self.ask().await?;
+    async fn render_next_page(&mut self) -> Result<Vec<u8>, Error> {
+        self.resources = QueryResources::default();
+        let (lines, missing, mut resources) = self.fetch_page().await?;
         if !missing.is_empty() && !self.allows_partial {
-            return Err(Error::Unavailable(missing_text(&missing)));
+            return Err(Error::Unavailable(describe_missing(&missing)));
         }
-        let (count, last) = (lines.lines.len() as u64, lines.lines.last().map(place));
-        let mut text =
-            tricord_runtime::blocking(move || render::exported(lines, |line| write_cursor(place(line))))
-                .await;
-        held.release_permit();
-        held.resize(text.len() as u64, self.proxy.engine().memory())?;
-        self.held = held;
+        let (count, last) = (lines.lines.len() as u64, lines.lines.last().map(line_position));
+        let mut chunk = tricord_runtime::blocking(move || {
+            render::export_lines(lines, |line| format_cursor(line_position(line)))
+        })
+        .await;
+        resources.release_permit();
+        resources.resize(chunk.len() as u64, self.proxy.engine().memory())?;
+        self.resources = resources;
         self.missing.extend(missing);
         self.missing.sort_unstable();
         self.missing.dedup();
-        self.lines += count;
-        self.wanted -= count;
-        self.cursor = last.map(write_cursor).or_else(|| self.cursor.take());
-        self.go_on(last.filter(|_| count == u64::from(self.query.limit)), text.len() as u64);
+        self.exported_lines += count;
+        self.remaining_lines -= count;
+        self.cursor = last.map(format_cursor).or_else(|| self.cursor.take());
+        self.advance(last.filter(|_| count == u64::from(self.query.limit)), chunk.len() as u64);
         if count > 0 {
             // Allow twice the expected number of lines, because lines beyond the limit are read and then
             // discarded.
-            let fitting = 2 * PAGE_BYTES * count / text.len() as u64;
-            self.page = fitting.clamp(1, (count * GROWTH).min(params::MAX_LINES)) as u32;
+            let max_lines = 2 * TARGET_PAGE_BYTES * count / chunk.len() as u64;
+            self.page_line_limit =
+                max_lines.clamp(1, (count * MAX_PAGE_GROWTH_FACTOR).min(params::MAX_LINES)) as u32;
         }
         let is_last = self.range.start_ns >= self.range.end_ns;
-        if is_last || self.wanted == 0 {
-            self.state = Next::End;
+        if is_last || self.remaining_lines == 0 {
+            self.state = ExportState::Finished;
             let end = match (is_last, self.missing.is_empty()) {
                 (false, _) => "limit",
                 (true, true) => "complete",
                 (true, false) => "partial",
             };
-            self.count(if self.missing.is_empty() { "ok" } else { "partial" });
-            self.say(&mut text, ("end", end));
+            self.record_outcome(if self.missing.is_empty() { "ok" } else { "partial" });
+            self.write_trailer(&mut chunk, ("end", end));
         }
-        Ok(text)
+        Ok(chunk)
     }
 
     /// Advances past the time range of the last page, or only to `truncated_at` if the page reached its line
     /// limit there. Sizes the next page from the last page's size in `bytes`.
-    fn go_on(&mut self, cut: Option<LogPlace>, bytes: u64) {
+    fn advance(&mut self, truncated_at: Option<LogCursor>, bytes: u64) {
         let LogLinesQuery { start_ns, end_ns, forward, .. } = self.query;
-        let (reached_ns, place) = match (cut, forward) {
-            (Some(last), true) => (last.time_ns, LogPlace { before: last.before + 1, ..last }),
+        let (reached_ns, position) = match (truncated_at, forward) {
+            (Some(last), true) => {
+                (last.time_ns, LogCursor { preceding_lines: last.preceding_lines + 1, ..last })
+            }
             (Some(last), false) => (last.time_ns.saturating_add(1), last),
             (None, _) => {
                 let time_ns = if forward { end_ns } else { start_ns };
-                (time_ns, LogPlace { time_ns, stream: 0, before: 0 })
+                (time_ns, LogCursor { time_ns, stream: 0, preceding_lines: 0 })
             }
         };
-        let took_ns = match forward {
+        let covered_ns = match forward {
             true => reached_ns.saturating_sub(std::mem::replace(&mut self.range.start_ns, reached_ns)),
             false => std::mem::replace(&mut self.range.end_ns, reached_ns).saturating_sub(reached_ns),
         };
-        self.query.from = Some(place);
-        let times = (PAGE_BYTES as f64 / bytes.max(1) as f64).min(GROWTH as f64);
-        self.span_ns = ((took_ns as f64 * times) as i64).max(MIN_SPAN_NS);
+        self.query.cursor = Some(position);
+        let growth = (TARGET_PAGE_BYTES as f64 / bytes.max(1) as f64).min(MAX_PAGE_GROWTH_FACTOR as f64);
+        self.page_duration_ns = ((covered_ns as f64 * growth) as i64).max(MIN_PAGE_DURATION_NS);
     }
 
     /// Fetches the next page. If it exceeds a query limit, retries with fewer lines.
-    async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
+    async fn fetch_page(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
         let LogRange { start_ns, end_ns } = self.range;
         (self.query.start_ns, self.query.end_ns) = match self.query.forward {
-            true => (start_ns, end_ns.min(start_ns.saturating_add(self.span_ns))),
-            false => (start_ns.max(end_ns.saturating_sub(self.span_ns)), end_ns),
+            true => (start_ns, end_ns.min(start_ns.saturating_add(self.page_duration_ns))),
+            false => (start_ns.max(end_ns.saturating_sub(self.page_duration_ns)), end_ns),
         };
         loop {
-            self.query.limit = u64::from(self.page).min(self.wanted) as u32;
-            let logs = self.proxy.logs(&self.context).await?;
-            match logs.lines(self.query.clone()).await {
-                Err(Error::Execution(_)) if self.query.limit > 1 => self.page = self.query.limit.div_ceil(8),
+            self.query.limit = u64::from(self.page_line_limit).min(self.remaining_lines) as u32;
+            let logs = self.proxy.start_log_query(&self.context).await?;
+            match logs.query_lines(self.query.clone()).await {
+                Err(Error::Execution(_)) if self.query.limit > 1 => {
+                    self.page_line_limit = self.query.limit.div_ceil(8)
+                }
                 lines => {
                     let lines = lines?;
-                    let (missing, held) = logs.finish();
-                    return Ok((lines, missing, held));
+                    let (missing, resources) = logs.finish();
+                    return Ok((lines, missing, resources));
                 }
             }
         }
     }
 
     /// Appends the trailer, in which `key` is `end` or `error`.
-    fn say(&self, out: &mut Vec<u8>, (how, why): (&str, &str)) {
-        let mut object = json!({ how: why, "lines": self.lines });
-        if how == "error" || why == "limit" {
+    fn write_trailer(&self, out: &mut Vec<u8>, (key, value): (&str, &str)) {
+        let mut object = json!({ key: value, "lines": self.exported_lines });
+        if key == "error" || value == "limit" {
             object["cursor"] = self.cursor.clone().map_or(Value::Null, Value::String);
         }
         if !self.missing.is_empty() {
-            object["warning"] = missing_text(&self.missing).into();
+            object["warning"] = describe_missing(&self.missing).into();
         }
         out.extend_from_slice(format!("{object}\n").as_bytes());
     }
 
-    fn count(&self, outcome: &'static str) {
-        self.proxy.count("export", outcome, self.started);
+    fn record_outcome(&self, outcome: &'static str) {
+        self.proxy.record_query("export", outcome, self.started);
     }
 
     /// Returns the response body, starting with the already fetched chunk `first`.
-    fn body(self, first: Vec<u8>) -> impl Stream<Item = Result<Bytes, Error>> {
+    fn into_body_stream(self, first: Vec<u8>) -> impl Stream<Item = Result<Bytes, Error>> {
         stream::unfold((self, Some(first)), |(mut export, first)| async {
-            let text = match (first, export.state) {
+            let chunk = match (first, export.state) {
                 (Some(first), _) => first,
-                (None, Next::Page) => match export.text().await {
-                    Ok(text) => text,
+                (None, ExportState::Streaming) => match export.next_chunk().await {
+                    Ok(chunk) => chunk,
                     Err(error) => export.fail(&error),
                 },
-                (None, Next::End) => return None,
-                (None, Next::Break) => {
-                    tokio::time::sleep(FAREWELL).await;
-                    export.state = Next::End;
-                    let error = Error::Unavailable("the export is not complete".to_owned());
+                (None, ExportState::Finished) => return None,
+                (None, ExportState::Aborting) => {
+                    tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
+                    export.state = ExportState::Finished;
+                    let error = Error::Unavailable("the export is incomplete".to_owned());
                     return Some((Err(error), (export, None)));
                 }
             };
-            Some((Ok(text.into()), (export, None)))
+            Some((Ok(chunk.into()), (export, None)))
         })
     }
 
     /// Returns the error trailer and schedules a connection abort, so that clients that ignore the trailer
     /// also detect the failure.
     fn fail(&mut self, error: &Error) -> Vec<u8> {
-        self.count(error.kind().as_str());
-        self.state = Next::Break;
-        let mut text = Vec::new();
-        self.say(&mut text, ("error", &error.to_string()));
-        text
+        self.record_outcome(error.kind().as_str());
+        self.state = ExportState::Aborting;
+        let mut chunk = Vec::new();
+        self.write_trailer(&mut chunk, ("error", &error.to_string()));
+        chunk
     }
 }
 
-fn place(line: &LogLine) -> LogPlace {
-    LogPlace { time_ns: line.time_ns, stream: line.stream, before: line.nth }
+fn line_position(line: &LogLine) -> LogCursor {
+    LogCursor { time_ns: line.time_ns, stream: line.stream, preceding_lines: line.ordinal }
 }
 
 /// Formats a cursor, which identifies a line by its timestamp, its stream and its index among the lines with
 /// that timestamp and stream.
-fn write_cursor(LogPlace { time_ns, stream, before }: LogPlace) -> String {
-    format!("{time_ns}_{stream:016x}_{before}")
+fn format_cursor(LogCursor { time_ns, stream, preceding_lines: nth }: LogCursor) -> String {
+    format!("{time_ns}_{stream:016x}_{nth}")
 }
 
-fn read_cursor(text: &str) -> Option<LogPlace> {
+fn parse_cursor(text: &str) -> Option<LogCursor> {
     let mut parts = text.split('_');
-    let (time, stream, before) = (parts.next()?, parts.next()?, parts.next()?);
-    let before = before.parse().ok().filter(|before| *before < u64::MAX && parts.next().is_none())?;
-    Some(LogPlace { time_ns: time.parse().ok()?, stream: u64::from_str_radix(stream, 16).ok()?, before })
+    let (time, stream, nth) = (parts.next()?, parts.next()?, parts.next()?);
+    let nth = nth.parse().ok().filter(|nth| *nth < u64::MAX && parts.next().is_none())?;
+    Some(LogCursor {
+        time_ns: time.parse().ok()?,
+        stream: u64::from_str_radix(stream, 16).ok()?,
+        preceding_lines: nth,
+    })
 }
 
 #[cfg(test)]
@@ -295,13 +310,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cursors_are_read_as_they_are_written() {
-        for place in [(1_767_225_600_500_000_000, u64::MAX, 0), (-1, 7, 12_345)] {
-            let place = LogPlace { time_ns: place.0, stream: place.1, before: place.2 };
-            assert_eq!(read_cursor(&write_cursor(place)), Some(place));
+    fn cursors_round_trip() {
+        for position in [(1_767_225_600_500_000_000, u64::MAX, 0), (-1, 7, 12_345)] {
+            let position = LogCursor { time_ns: position.0, stream: position.1, preceding_lines: position.2 };
+            assert_eq!(parse_cursor(&format_cursor(position)), Some(position));
         }
-        for wrong in ["", "1", "1_2", "1_2_3_4", "x_2_3", "1_x_3", "1_2_-3", "1_2_18446744073709551615"] {
-            assert_eq!(read_cursor(wrong), None, "{wrong}");
+        for invalid in ["", "1", "1_2", "1_2_3_4", "x_2_3", "1_x_3", "1_2_-3", "1_2_18446744073709551615"] {
+            assert_eq!(parse_cursor(invalid), None, "{invalid}");
         }
     }
 }

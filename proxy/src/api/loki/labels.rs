@@ -9,19 +9,19 @@ use tricord_model::{Labels, Matcher, with_regex_budget};
 use tricord_proxy_engine::Error;
 
 use super::params;
-use super::response::{Failure, data_response, object_response};
+use super::response::{LokiError, data_response, object_response};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::outgoing::list;
+use crate::outgoing::array_writer;
 use crate::render::{write_labels, write_string};
 use crate::state::Proxy;
 
 /// Labels that identify where a workload runs. `detected_labels` reports them even if their values look like
 /// IDs.
-const PLACES: [&str; 4] = ["cluster", "namespace", "instance", "pod"];
+const LOCATION_LABELS: [&str; 4] = ["cluster", "namespace", "instance", "pod"];
 
 /// Parses the selector in the `query` parameter. Returns an empty list if it is not set.
-pub(super) fn selector(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, Error> {
+pub(super) fn parse_optional_selector(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, Error> {
     match context.params.get("query") {
         "" => Ok(vec![]),
         text => Ok(vec![parse_selector(text)?]),
@@ -39,79 +39,81 @@ pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseErr
 }
 
 /// Responds with the values of the label `name`, or with all label names.
-async fn texts(
+async fn list_names_or_values(
     proxy: &Proxy,
     context: &RequestContext,
     name: Option<String>,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (matchers, range) = (selector(context)?, params::range(context)?);
-        let logs = proxy.logs(context).await?;
-        let texts = logs.labels(matchers, range, name).await?;
-        let texts = list(texts, |out, text| write_string(out, &text));
-        Ok(data_response(logs, texts))
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let (matchers, range) = (parse_optional_selector(context)?, params::parse_range(context)?);
+        let logs = proxy.start_log_query(context).await?;
+        let items = logs.query_labels(matchers, range, name).await?;
+        let items = array_writer(items, |out, text| write_string(out, &text));
+        Ok(data_response(logs, items))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
 /// `GET|POST /labels`
-pub(super) async fn names(
+pub(super) async fn label_names(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    texts(&proxy, &context, None).await
+) -> Result<ApiResponse, LokiError> {
+    list_names_or_values(&proxy, &context, None).await
 }
 
 /// `GET|POST /label/{name}/values`
-pub(super) async fn values(
+pub(super) async fn label_values(
     State(proxy): State<Proxy>,
     Path(name): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    texts(&proxy, &context, Some(name)).await
+) -> Result<ApiResponse, LokiError> {
+    list_names_or_values(&proxy, &context, Some(name)).await
 }
 
 /// `GET|POST /series`
 pub(super) async fn series(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
         let selectors = context.params.all("match[]").chain(context.params.all("match"));
         let matchers =
             with_regex_budget(|| selectors.map(parse_selector_or_all).collect::<Result<Vec<_>, _>>());
         let matchers = matchers.map_err(|error| Error::BadData(error.to_string()))??;
-        let range = params::range(&context)?;
-        let logs = proxy.logs(&context).await?;
-        let streams = logs.label_sets(matchers, range).await?;
-        let streams = list(streams, |out, labels| write_labels(out, &labels));
+        let range = params::parse_range(&context)?;
+        let logs = proxy.start_log_query(&context).await?;
+        let streams = logs.query_label_sets(matchers, range).await?;
+        let streams = array_writer(streams, |out, labels| write_labels(out, &labels));
         Ok(data_response(logs, streams))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
 /// `GET|POST /detected_labels`: the labels that are useful as filters, each with its number of values.
-pub(super) async fn detected(
+pub(super) async fn detected_labels(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (matchers, range) = (selector(&context)?, params::range(&context)?);
-        let logs = proxy.logs(&context).await?;
-        let streams = logs.label_sets(matchers, range).await?;
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let (matchers, range) = (parse_optional_selector(&context)?, params::parse_range(&context)?);
+        let logs = proxy.start_log_query(&context).await?;
+        let streams = logs.query_label_sets(matchers, range).await?;
         let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (name, value) in streams.iter().flat_map(Labels::iter) {
             values.entry(name).or_default().insert(value);
         }
-        values.retain(|name, values| PLACES.contains(name) || !values.iter().all(|value| is_id(value)));
+        values.retain(|name, values| {
+            LOCATION_LABELS.contains(name) || !values.iter().all(|value| is_id(value))
+        });
         let labels: Vec<_> = values
             .iter()
             .map(|(name, values)| json!({ "label": name, "cardinality": values.len() }))
             .collect();
-        let found = if labels.is_empty() { json!({}) } else { json!({ "detectedLabels": labels }) };
-        Ok(object_response(logs, found))
+        let body = if labels.is_empty() { json!({}) } else { json!({ "detectedLabels": labels }) };
+        Ok(object_response(logs, body))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
 /// Returns whether `value` is a number or a UUID. Users do not pick such values from a list.

@@ -4,11 +4,11 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::LogRange;
 
 use crate::api::context::RequestContext;
-use crate::api::params::{Params, rfc3339};
+use crate::api::params::{RequestParams, parse_rfc3339};
 
 /// Maximum number of lines that one query may request.
 pub(super) const MAX_LINES: u64 = 50_000;
-const DEFAULT_LINES: u64 = 100;
+const DEFAULT_LINE_LIMIT: u64 = 100;
 /// Maximum number of steps in a range query.
 const MAX_STEPS: i64 = 11_000;
 /// Length of the time range if neither `start` nor `since` is set.
@@ -25,12 +25,13 @@ pub(super) fn now_ns(context: &RequestContext) -> i64 {
 }
 
 /// Parses a time parameter as Unix nanoseconds. Returns `None` if it is not set.
-pub(super) fn time(params: &Params, name: &str) -> Result<Option<i64>, Error> {
+pub(super) fn parse_time_param(params: &RequestParams, name: &str) -> Result<Option<i64>, Error> {
     match params.get(name) {
         "" => Ok(None),
         text => parse_time(text).map(Some).ok_or_else(|| {
-            let why = format!("cannot read the time {text:?}: give seconds, nanoseconds or RFC 3339");
-            Error::parameter(name, why)
+            let reason =
+                format!("cannot parse {text:?} as a time: use Unix seconds, Unix nanoseconds or RFC 3339");
+            Error::invalid_parameter(name, reason)
         }),
     }
 }
@@ -42,113 +43,125 @@ fn parse_time(text: &str) -> Option<i64> {
         && let Ok(seconds) = text.parse::<f64>()
     {
         // Round to milliseconds, because an `f64` represents current Unix times only to about 0.2 µs.
-        let (whole, millis) = (seconds.trunc(), (seconds.fract() * 1000.0).round());
-        let nanos = whole * NANOS_PER_SECOND as f64;
-        let is_known = nanos.is_finite() && nanos.abs() < i64::MAX as f64;
-        return is_known.then(|| {
-            (whole as i64).saturating_mul(NANOS_PER_SECOND).saturating_add(millis as i64 * NANOS_PER_MS)
+        let (whole_seconds, millis) = (seconds.trunc(), (seconds.fract() * 1000.0).round());
+        let nanos = whole_seconds * NANOS_PER_SECOND as f64;
+        let is_representable = nanos.is_finite() && nanos.abs() < i64::MAX as f64;
+        return is_representable.then(|| {
+            (whole_seconds as i64)
+                .saturating_mul(NANOS_PER_SECOND)
+                .saturating_add(millis as i64 * NANOS_PER_MS)
         });
     }
     match text.parse::<i64>() {
         Ok(seconds) if text.len() <= 10 => Some(seconds.saturating_mul(NANOS_PER_SECOND)),
         Ok(nanos) => Some(nanos),
-        Err(_) => i64::try_from(rfc3339(text)?.as_nanosecond()).ok(),
+        Err(_) => i64::try_from(parse_rfc3339(text)?.as_nanosecond()).ok(),
     }
 }
 
 /// Parses the time range from `start`, `end` and `since`.
-pub(super) fn range(context: &RequestContext) -> Result<LogRange, Error> {
-    let end_ns = time(&context.params, "end")?.unwrap_or_else(|| now_ns(context));
-    range_until(context, end_ns)
+pub(super) fn parse_range(context: &RequestContext) -> Result<LogRange, Error> {
+    let end_ns = parse_time_param(&context.params, "end")?.unwrap_or_else(|| now_ns(context));
+    parse_range_ending_at(context, end_ns)
 }
 
 /// Parses `start` and `since` for a range that ends at `end_ns`.
-pub(super) fn range_until(context: &RequestContext, end_ns: i64) -> Result<LogRange, Error> {
+pub(super) fn parse_range_ending_at(context: &RequestContext, end_ns: i64) -> Result<LogRange, Error> {
     let now_ns = now_ns(context);
     let since_ms = context.params.duration("since")?.unwrap_or(DEFAULT_SINCE_MS);
     // If the range ends in the future, count `since` back from now, because the future has no data.
-    let start_ns = time(&context.params, "start")?
+    let start_ns = parse_time_param(&context.params, "start")?
         .unwrap_or_else(|| end_ns.min(now_ns).saturating_sub(since_ms.saturating_mul(NANOS_PER_MS)));
     match end_ns < start_ns {
-        true => Err(Error::parameter("end", "end must not be before start")),
+        true => Err(Error::invalid_parameter("end", "end must not be before start")),
         false => Ok(LogRange { start_ns, end_ns }),
     }
 }
 
 /// Parses `step` in nanoseconds, or derives a default from `range`.
-pub(super) fn step(context: &RequestContext, range: LogRange) -> Result<i64, Error> {
-    let length = range.end_ns.saturating_sub(range.start_ns);
+pub(super) fn parse_step(context: &RequestContext, range: LogRange) -> Result<i64, Error> {
+    let length_ns = range.end_ns.saturating_sub(range.start_ns);
     let step_ns = match context.params.duration("step")? {
-        None => (length / DEFAULT_STEPS / NANOS_PER_SECOND).max(1) * NANOS_PER_SECOND,
+        None => (length_ns / DEFAULT_STEPS / NANOS_PER_SECOND).max(1) * NANOS_PER_SECOND,
         Some(millis) if millis <= 0 => {
-            return Err(Error::parameter("step", "it must be more than zero"));
+            return Err(Error::invalid_parameter("step", "must be greater than zero"));
         }
         Some(millis) => millis.saturating_mul(NANOS_PER_MS),
     };
-    if length / step_ns > MAX_STEPS {
-        let text = format!("that makes more than {MAX_STEPS} steps: take a longer step or a shorter range");
-        return Err(Error::parameter("step", text));
+    if length_ns / step_ns > MAX_STEPS {
+        let reason =
+            format!("the query exceeds the limit of {MAX_STEPS} steps: use a longer step or a shorter range");
+        return Err(Error::invalid_parameter("step", reason));
     }
     Ok(step_ns)
 }
 
 /// Parses `interval` in nanoseconds. Zero, the default, returns every line.
-pub(super) fn interval(params: &Params) -> Result<i64, Error> {
+pub(super) fn parse_interval(params: &RequestParams) -> Result<i64, Error> {
     match params.duration("interval")? {
-        Some(millis) if millis < 0 => Err(Error::parameter("interval", "it must not be negative")),
+        Some(millis) if millis < 0 => Err(Error::invalid_parameter("interval", "must not be negative")),
         millis => Ok(millis.unwrap_or(0).saturating_mul(NANOS_PER_MS)),
     }
 }
 
 /// Parses a line limit between 1 and [`MAX_LINES`].
-pub(super) fn lines(params: &Params, name: &str) -> Result<u32, Error> {
-    match count(params, name, DEFAULT_LINES)? {
-        lines if lines > MAX_LINES => {
-            Err(Error::parameter(name, format!("at most {MAX_LINES} lines can be asked for at once")))
-        }
+pub(super) fn parse_line_limit(params: &RequestParams, name: &str) -> Result<u32, Error> {
+    match parse_positive_count(params, name, DEFAULT_LINE_LIMIT)? {
+        lines if lines > MAX_LINES => Err(Error::invalid_parameter(
+            name,
+            format!("at most {MAX_LINES} lines can be requested per query"),
+        )),
         lines => Ok(lines as u32),
     }
 }
 
 /// Parses a count of at least one. Returns `default` if the parameter is not set.
-pub(super) fn count(params: &Params, name: &str, default: u64) -> Result<u64, Error> {
+pub(super) fn parse_positive_count(params: &RequestParams, name: &str, default: u64) -> Result<u64, Error> {
     match params.get(name) {
         "" => Ok(default),
         _ => match params.count(name)? {
-            0 => Err(Error::parameter(name, "it must be more than zero")),
+            0 => Err(Error::invalid_parameter(name, "must be greater than zero")),
             count => Ok(count),
         },
     }
 }
 
 /// Returns whether `direction` requests the oldest lines first.
-pub(super) fn is_forward(params: &Params) -> Result<bool, Error> {
+pub(super) fn is_forward(params: &RequestParams) -> Result<bool, Error> {
     match params.get("direction").to_ascii_lowercase().as_str() {
         "" | "backward" => Ok(false),
         "forward" => Ok(true),
-        other => Err(Error::parameter("direction", format!("{other:?} is none: use forward or backward"))),
+        other => Err(Error::invalid_parameter(
+            "direction",
+            format!("unknown direction {other:?}: use forward or backward"),
+        )),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::Origin;
+    use crate::api::context::GrafanaOrigin;
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
     fn context(text: &str) -> RequestContext {
-        let params = Params::parse(&[text.as_bytes()]);
-        RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: NOW_MS }
+        let params = RequestParams::parse(&[text.as_bytes()]);
+        RequestContext {
+            tenants: Default::default(),
+            params,
+            origin: GrafanaOrigin::default(),
+            now_ms: NOW_MS,
+        }
     }
 
-    fn seconds(text: &str) -> Option<(i64, i64)> {
-        let LogRange { start_ns, end_ns } = range(&context(text)).ok()?;
+    fn range_in_seconds(text: &str) -> Option<(i64, i64)> {
+        let LogRange { start_ns, end_ns } = parse_range(&context(text)).ok()?;
         Some((start_ns / NANOS_PER_SECOND, end_ns / NANOS_PER_SECOND))
     }
 
     #[test]
-    fn times_are_told_apart_by_their_length() {
+    fn infers_time_unit_from_digit_count() {
         for (text, expected) in [
             ("4000000000", Some(4_000_000_000_000_000_000)),
             ("1700000000", Some(1_700_000_000_000_000_000)),
@@ -170,46 +183,46 @@ mod tests {
     }
 
     #[test]
-    fn ranges_have_an_hour_where_they_do_not_say() {
+    fn range_defaults_to_one_hour() {
         let now = NOW_MS / 1000;
-        assert_eq!(seconds(""), Some((now - 3600, now)));
-        assert_eq!(seconds("since=1m&end=1000"), Some((940, 1000)));
-        assert_eq!(seconds("since=1m&start=5&end=1000"), Some((5, 1000)));
-        assert_eq!(seconds("end=1800000000"), Some((now - 3600, 1_800_000_000)));
-        assert_eq!(seconds("start=7&end=7"), Some((7, 7)));
-        assert_eq!(seconds("start=8&end=7"), None);
-        assert_eq!(seconds("start=x"), None);
+        assert_eq!(range_in_seconds(""), Some((now - 3600, now)));
+        assert_eq!(range_in_seconds("since=1m&end=1000"), Some((940, 1000)));
+        assert_eq!(range_in_seconds("since=1m&start=5&end=1000"), Some((5, 1000)));
+        assert_eq!(range_in_seconds("end=1800000000"), Some((now - 3600, 1_800_000_000)));
+        assert_eq!(range_in_seconds("start=7&end=7"), Some((7, 7)));
+        assert_eq!(range_in_seconds("start=8&end=7"), None);
+        assert_eq!(range_in_seconds("start=x"), None);
     }
 
     #[test]
-    fn steps_follow_the_range_and_are_bounded() {
-        let of = |step: &str, length: i64| {
+    fn derives_default_step_and_limits_step_count() {
+        let step_for = |step: &str, length: i64| {
             let range = LogRange { start_ns: 0, end_ns: length * NANOS_PER_SECOND };
             step_ms(&context(step), range)
         };
         fn step_ms(context: &RequestContext, range: LogRange) -> Option<i64> {
-            step(context, range).ok().map(|nanos| nanos / NANOS_PER_MS)
+            parse_step(context, range).ok().map(|nanos| nanos / NANOS_PER_MS)
         }
-        assert_eq!(of("", 6400), Some(25_000));
-        assert_eq!(of("", 10), Some(1000));
-        assert_eq!(of("step=60", 600), Some(60_000));
-        assert_eq!(of("step=1m0s", 600), Some(60_000));
-        assert_eq!(of("step=0.5", 600), Some(500));
-        assert_eq!(of("step=5ms", 1), Some(5));
-        for wrong in ["step=0", "step=-1", "step=x", "step=1ms"] {
-            assert_eq!(of(wrong, 600), None, "{wrong}");
+        assert_eq!(step_for("", 6400), Some(25_000));
+        assert_eq!(step_for("", 10), Some(1000));
+        assert_eq!(step_for("step=60", 600), Some(60_000));
+        assert_eq!(step_for("step=1m0s", 600), Some(60_000));
+        assert_eq!(step_for("step=0.5", 600), Some(500));
+        assert_eq!(step_for("step=5ms", 1), Some(5));
+        for invalid in ["step=0", "step=-1", "step=x", "step=1ms"] {
+            assert_eq!(step_for(invalid, 600), None, "{invalid}");
         }
     }
 
     #[test]
-    fn limits_and_directions_are_checked() {
-        let limit = |text: &str| lines(&context(text).params, "limit").ok();
+    fn validates_limit_direction_and_interval() {
+        let limit = |text: &str| parse_line_limit(&context(text).params, "limit").ok();
         assert_eq!([limit(""), limit("limit=7"), limit("limit=50000")], [Some(100), Some(7), Some(50_000)]);
         assert!(["limit=0", "limit=-1", "limit=x", "limit=50001"].iter().all(|text| limit(text).is_none()));
         let forward = |text: &str| is_forward(&context(text).params).ok();
-        let given = ["", "direction=FORWARD", "direction=Backward", "direction=sideways"];
-        assert_eq!(given.map(forward), [Some(false), Some(true), Some(false), None]);
-        let interval = |text: &str| interval(&context(text).params).ok();
+        let queries = ["", "direction=FORWARD", "direction=Backward", "direction=sideways"];
+        assert_eq!(queries.map(forward), [Some(false), Some(true), Some(false), None]);
+        let interval = |text: &str| parse_interval(&context(text).params).ok();
         assert_eq!(
             [interval(""), interval("interval=15s"), interval("interval=-1")],
             [Some(0), Some(15 * NANOS_PER_SECOND), None]

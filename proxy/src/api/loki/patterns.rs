@@ -8,10 +8,10 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::logql::find_patterns;
 
 use super::params;
-use super::response::{Failure, data_response};
+use super::response::{LokiError, data_response};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::outgoing::whole;
+use crate::outgoing::bytes_writer;
 use crate::state::Proxy;
 
 /// Maximum number of patterns per response.
@@ -21,20 +21,22 @@ const MAX_PATTERNS: usize = 300;
 pub(super) async fn patterns(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
         let Expr::Log(log) = parse(context.params.get("query"))? else {
-            return Err(Error::BadData("lines have patterns: give a selector".to_owned()));
+            return Err(Error::BadData(
+                "pattern detection needs log lines: use a log query, not a metric query".to_owned(),
+            ));
         };
-        let range = params::range(&context)?;
-        let step_ns = params::step(&context, range)?;
-        let logs = proxy.logs(&context).await?;
-        let found = find_patterns(&logs, &log, range, step_ns, MAX_PATTERNS).await?;
-        let json = found
-            .into_iter()
-            .map(|found| json!({ "pattern": found.text, "level": found.level, "samples": found.samples }));
-        let text = serde_json::Value::from_iter(json).to_string();
-        Ok(data_response(logs, whole(text.into_bytes())))
+        let range = params::parse_range(&context)?;
+        let step_ns = params::parse_step(&context, range)?;
+        let logs = proxy.start_log_query(&context).await?;
+        let patterns = find_patterns(&logs, &log, range, step_ns, MAX_PATTERNS).await?;
+        let json = patterns.into_iter().map(
+            |pattern| json!({ "pattern": pattern.text, "level": pattern.level, "samples": pattern.samples }),
+        );
+        let body = serde_json::Value::from_iter(json).to_string();
+        Ok(data_response(logs, bytes_writer(body.into_bytes())))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }

@@ -10,78 +10,80 @@ use tricord_series::StepGrid;
 
 use super::params;
 use super::render::{self, EncodingFlags};
-use super::response::{Failure, data_response};
-use super::streams::by_stream;
+use super::response::{LokiError, data_response};
+use super::streams::group_by_stream;
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
 /// Results up to this size are grouped into streams inline, instead of in the blocking pool.
-const LIGHT_LINES: usize = 1000;
+const MAX_INLINE_LINES: usize = 1000;
 
 /// `GET|POST /query`
-pub(super) async fn instant(
+pub(super) async fn instant_query(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
         let Expr::Metric(expr) = parse(context.params.get("query"))? else {
-            let text = "an instant query has a number for an answer: ask for lines with query_range";
-            return Err(Error::BadData(text.to_owned()));
+            let message = "instant queries support only metric queries: use query_range for log lines";
+            return Err(Error::BadData(message.to_owned()));
         };
-        let time_ns = params::time(&context.params, "time")?.unwrap_or_else(|| params::now_ns(&context));
-        let logs = proxy.logs(&context).await?;
+        let time_ns =
+            params::parse_time_param(&context.params, "time")?.unwrap_or_else(|| params::now_ns(&context));
+        let logs = proxy.start_log_query(&context).await?;
         let value = logs.evaluate(expr, StepGrid::instant(time_ns)).await?;
-        logs.settle(&value)?;
-        Ok(data_response(logs, render::instant(value, time_ns)))
+        logs.reserve_for_result(&value)?;
+        Ok(data_response(logs, render::instant_result(value, time_ns)))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
 /// `GET|POST /query_range`
-pub(super) async fn range(
+pub(super) async fn range_query(
     State(proxy): State<Proxy>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
         let expr = parse(context.params.get("query"))?;
-        let range = params::range(&context)?;
+        let range = params::parse_range(&context)?;
         match expr {
-            Expr::Log(log) => lines(&proxy, &context, &headers, &log, range).await,
-            Expr::Metric(expr) => numbers(&proxy, &context, expr, range).await,
+            Expr::Log(log) => run_log_query(&proxy, &context, &headers, &log, range).await,
+            Expr::Metric(expr) => run_metric_query(&proxy, &context, expr, range).await,
         }
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
-async fn lines(
+async fn run_log_query(
     proxy: &Proxy,
     context: &RequestContext,
     headers: &HeaderMap,
     log: &LogExpr,
     range: LogRange,
 ) -> Result<ApiResponse, Error> {
-    let (limit, forward) = (params::lines(&context.params, "limit")?, params::is_forward(&context.params)?);
-    let query = plan::lines(log, range, limit, forward);
-    let interval_ns = params::interval(&context.params)?;
-    let logs = proxy.logs(context).await?;
-    let lines = logs.spaced_lines(query, interval_ns).await?;
-    let form = EncodingFlags::read(headers);
-    let (is_heavy, categorize) = (lines.lines.len() > LIGHT_LINES, form.categorizes());
-    let streams = tricord_runtime::blocking_when(is_heavy, move || by_stream(lines, categorize)).await;
-    Ok(data_response(logs, render::streams(streams, &form)))
+    let (limit, forward) =
+        (params::parse_line_limit(&context.params, "limit")?, params::is_forward(&context.params)?);
+    let query = plan::build_lines_query(log, range, limit, forward);
+    let interval_ns = params::parse_interval(&context.params)?;
+    let logs = proxy.start_log_query(context).await?;
+    let lines = logs.query_lines_at_interval(query, interval_ns).await?;
+    let flags = EncodingFlags::from_headers(headers);
+    let (is_large, categorize) = (lines.lines.len() > MAX_INLINE_LINES, flags.should_categorize());
+    let streams = tricord_runtime::blocking_when(is_large, move || group_by_stream(lines, categorize)).await;
+    Ok(data_response(logs, render::streams_result(streams, &flags)))
 }
 
-async fn numbers(
+async fn run_metric_query(
     proxy: &Proxy,
     context: &RequestContext,
     expr: MetricExpr,
     range: LogRange,
 ) -> Result<ApiResponse, Error> {
-    let steps = plan::steps(range, params::step(context, range)?);
-    let logs = proxy.logs(context).await?;
+    let steps = plan::align_steps(range, params::parse_step(context, range)?);
+    let logs = proxy.start_log_query(context).await?;
     let value = logs.evaluate(expr, steps).await?;
-    logs.settle(&value)?;
-    Ok(data_response(logs, render::range(value, steps)))
+    logs.reserve_for_result(&value)?;
+    Ok(data_response(logs, render::range_result(value, steps)))
 }

@@ -4,18 +4,18 @@ use std::io::Write as _;
 
 use axum::http::HeaderMap;
 use tricord_fragment::log::{LineLabels, LogLine, LogLines};
-use tricord_logql::metric::{Series, Value};
+use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_series::StepGrid;
 
-use super::streams::{Stream, StreamLine};
-use crate::outgoing::{Parts, chain, list, lists, whole};
+use super::streams::{ResponseStream, StreamLine};
+use crate::outgoing::{BodyWriter, array_writer, bytes_writer, chain, nested_array_writer};
 use crate::render::{write_pairs, write_point, write_string};
 
 const NANOS_PER_MS: i64 = 1_000_000;
 /// Request header with comma-separated flags that select the response format.
-const ENCODING_FLAGS: &str = "x-loki-response-encoding-flags";
+const ENCODING_FLAGS_HEADER: &str = "x-loki-response-encoding-flags";
 /// Flag that groups a line's labels by origin. Clients that do not set it cannot parse that format.
-const CATEGORIZE: &str = "categorize-labels";
+const CATEGORIZE_LABELS_FLAG: &str = "categorize-labels";
 
 /// The response format flags of a request.
 pub(super) struct EncodingFlags {
@@ -23,15 +23,16 @@ pub(super) struct EncodingFlags {
 }
 
 impl EncodingFlags {
-    pub(super) fn read(headers: &HeaderMap) -> Self {
-        let flags = headers.get(ENCODING_FLAGS).and_then(|flags| flags.to_str().ok()).unwrap_or_default();
+    pub(super) fn from_headers(headers: &HeaderMap) -> Self {
+        let flags =
+            headers.get(ENCODING_FLAGS_HEADER).and_then(|flags| flags.to_str().ok()).unwrap_or_default();
         let flags = flags.split(',').map(str::trim).filter(|flag| !flag.is_empty());
         Self { flags: flags.map(str::to_owned).collect() }
     }
 
     /// Returns whether per-line labels are reported with each line instead of among the stream labels.
-    pub(super) fn categorizes(&self) -> bool {
-        self.flags.iter().any(|flag| flag == CATEGORIZE)
+    pub(super) fn should_categorize(&self) -> bool {
+        self.flags.iter().any(|flag| flag == CATEGORIZE_LABELS_FLAG)
     }
 
     /// Returns the flags as the client sent them, to be echoed in the response.
@@ -41,18 +42,18 @@ impl EncodingFlags {
 }
 
 /// Renders the `data` object of a query response.
-fn result(kind: &str, form: Option<&EncodingFlags>, result: Parts) -> Parts {
-    let mut head = format!("{{\"resultType\":\"{kind}\",").into_bytes();
+fn result_object(result_type: &str, encoding: Option<&EncodingFlags>, result: BodyWriter) -> BodyWriter {
+    let mut head = format!("{{\"resultType\":\"{result_type}\",").into_bytes();
     // The flags must precede the result, because Grafana parses the response as a stream.
-    write_flags(&mut head, form);
+    write_flags(&mut head, encoding);
     head.extend_from_slice(b"\"result\":");
-    chain(whole(head), chain(result, whole(b",\"stats\":{}}".to_vec())))
+    chain(bytes_writer(head), chain(result, bytes_writer(b",\"stats\":{}}".to_vec())))
 }
 
-fn write_flags(out: &mut Vec<u8>, form: Option<&EncodingFlags>) {
-    let flags = form.map(EncodingFlags::flags).unwrap_or_default();
-    for (at, flag) in flags.iter().enumerate() {
-        out.extend_from_slice(if at == 0 { b"\"encodingFlags\":[" } else { b"," });
+fn write_flags(out: &mut Vec<u8>, encoding: Option<&EncodingFlags>) {
+    let flags = encoding.map(EncodingFlags::flags).unwrap_or_default();
+    for (index, flag) in flags.iter().enumerate() {
+        out.extend_from_slice(if index == 0 { b"\"encodingFlags\":[" } else { b"," });
         write_string(out, flag);
     }
     if !flags.is_empty() {
@@ -61,27 +62,27 @@ fn write_flags(out: &mut Vec<u8>, form: Option<&EncodingFlags>) {
 }
 
 /// Renders the result of a log query.
-pub(super) fn streams(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
-    result("streams", Some(form), stream_list(streams))
+pub(super) fn streams_result(streams: Vec<ResponseStream>, encoding: &EncodingFlags) -> BodyWriter {
+    result_object("streams", Some(encoding), stream_list(streams))
 }
 
 /// Renders a live tail message with new lines.
-pub(super) fn tail(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
+pub(super) fn tail_message(streams: Vec<ResponseStream>, encoding: &EncodingFlags) -> BodyWriter {
     let mut head = b"{".to_vec();
-    write_flags(&mut head, Some(form));
+    write_flags(&mut head, Some(encoding));
     head.extend_from_slice(b"\"streams\":");
-    chain(whole(head), chain(stream_list(streams), whole(b"}".to_vec())))
+    chain(bytes_writer(head), chain(stream_list(streams), bytes_writer(b"}".to_vec())))
 }
 
-fn stream_list(streams: Vec<Stream>) -> Parts {
-    let stream = |stream: Stream| {
+fn stream_list(streams: Vec<ResponseStream>) -> BodyWriter {
+    let stream = |stream: ResponseStream| {
         let mut head = b"{\"stream\":".to_vec();
         write_labels(&mut head, &stream.labels);
         head.extend_from_slice(b",\"values\":");
-        let lines = list(stream.lines, |out, line| write_line(out, &line));
-        chain(whole(head), chain(lines, whole(b"}".to_vec())))
+        let lines = array_writer(stream.lines, |out, line| write_line(out, &line));
+        chain(bytes_writer(head), chain(lines, bytes_writer(b"}".to_vec())))
     };
-    lists(streams.into_iter().map(stream).collect())
+    nested_array_writer(streams.into_iter().map(stream).collect())
 }
 
 /// Writes `["<ns>","line"]`. If labels are categorized, the line's metadata and parsed labels follow as a
@@ -89,17 +90,17 @@ fn stream_list(streams: Vec<Stream>) -> Parts {
 fn write_line(out: &mut Vec<u8>, line: &StreamLine) {
     let _ = write!(out, "[\"{}\",", line.time_ns);
     write_string(out, &line.text);
-    if let Some(own) = &line.own {
+    if let Some(line_labels) = &line.line_labels {
         out.push(b',');
-        write_own(out, own);
+        write_line_labels(out, line_labels);
     }
     out.push(b']');
 }
 
-fn write_own(out: &mut Vec<u8>, own: &LineLabels) {
+fn write_line_labels(out: &mut Vec<u8>, line_labels: &LineLabels) {
     out.push(b'{');
     let mut is_first = true;
-    for (name, labels) in [("structuredMetadata", &own.metadata), ("parsed", &own.parsed)] {
+    for (name, labels) in [("structuredMetadata", &line_labels.metadata), ("parsed", &line_labels.parsed)] {
         if !labels.is_empty() {
             let _ = write!(out, "{}\"{name}\":", if is_first { "" } else { "," });
             write_labels(out, labels);
@@ -114,7 +115,7 @@ fn write_labels(out: &mut Vec<u8>, labels: &[(String, String)]) {
 }
 
 /// Renders lines as newline-delimited JSON for the export endpoint.
-pub(super) fn exported(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> Vec<u8> {
+pub(super) fn export_lines(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> Vec<u8> {
     let write_set = |set: &LineLabels| {
         let mut text = b"\"labels\":".to_vec();
         write_labels(&mut text, &set.stream);
@@ -140,43 +141,49 @@ pub(super) fn exported(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> 
 }
 
 /// Renders the result of an instant query.
-pub(super) fn instant(value: Value, time_ns: i64) -> Parts {
+pub(super) fn instant_result(value: MetricValue, time_ns: i64) -> BodyWriter {
     match value {
-        Value::Scalar(number) => {
+        MetricValue::Scalar(number) => {
             let mut text = Vec::new();
             write_value(&mut text, (time_ns, number));
-            result("scalar", None, whole(text))
+            result_object("scalar", None, bytes_writer(text))
         }
-        Value::Series(mut series) => {
+        MetricValue::Series(mut series) => {
             series.retain(|series| !series.points.is_empty());
-            let write = |out: &mut Vec<u8>, series: Series| {
+            let write = |out: &mut Vec<u8>, series: MetricSeries| {
                 out.extend_from_slice(b"{\"metric\":");
                 write_labels(out, &series.labels);
                 out.extend_from_slice(b",\"value\":");
                 series.points.into_iter().take(1).for_each(|point| write_value(out, point));
                 out.push(b'}');
             };
-            result("vector", None, list(series, write))
+            result_object("vector", None, array_writer(series, write))
         }
     }
 }
 
 /// Renders the result of a range query. A scalar becomes a series without labels.
-pub(super) fn range(value: Value, steps: StepGrid) -> Parts {
+pub(super) fn range_result(value: MetricValue, steps: StepGrid) -> BodyWriter {
     let mut series = match value {
-        Value::Series(series) => series,
-        Value::Scalar(number) => {
-            vec![Series { labels: vec![], points: steps.times().map(|time_ns| (time_ns, number)).collect() }]
+        MetricValue::Series(series) => series,
+        MetricValue::Scalar(number) => {
+            vec![MetricSeries {
+                labels: vec![],
+                points: steps.times().map(|time_ns| (time_ns, number)).collect(),
+            }]
         }
     };
     series.retain(|series| !series.points.is_empty());
-    let one = |series: Series| {
+    let render_series = |series: MetricSeries| {
         let mut head = b"{\"metric\":".to_vec();
         write_labels(&mut head, &series.labels);
         head.extend_from_slice(b",\"values\":");
-        chain(whole(head), chain(list(series.points, write_value), whole(b"}".to_vec())))
+        chain(
+            bytes_writer(head),
+            chain(array_writer(series.points, write_value), bytes_writer(b"}".to_vec())),
+        )
     };
-    result("matrix", None, lists(series.into_iter().map(one).collect()))
+    result_object("matrix", None, nested_array_writer(series.into_iter().map(render_series).collect()))
 }
 
 /// `[seconds,"value"]`

@@ -6,16 +6,18 @@ use tricord_logql::ParseError;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::{Error, ErrorKind};
 
-use crate::api::reply::respond_trace;
+use crate::api::reply::trace_error_response;
 use crate::api::response::ApiResponse;
-use crate::outgoing::{Parts, chain, whole};
-use crate::render::Envelope;
+use crate::outgoing::{BodyWriter, bytes_writer, chain};
+use crate::render::SuccessEnvelope;
 
 /// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
-pub(super) fn data_response(logs: LogQueryExecutor<'_>, data: Parts) -> ApiResponse {
-    let envelope = Envelope { warnings: logs.warning().into_iter().collect(), ..Envelope::default() };
-    let body = chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(envelope.end())));
-    finish_response(logs, ApiResponse::parts("application/json", body))
+pub(super) fn data_response(logs: LogQueryExecutor<'_>, data: BodyWriter) -> ApiResponse {
+    let envelope =
+        SuccessEnvelope { warnings: logs.warning().into_iter().collect(), ..SuccessEnvelope::default() };
+    let body =
+        chain(bytes_writer(SuccessEnvelope::PREFIX.to_vec()), chain(data, bytes_writer(envelope.suffix())));
+    finish_response(logs, ApiResponse::streamed("application/json", body))
 }
 
 /// Returns a JSON object without an envelope, and adds `warnings` to it if shards are missing.
@@ -29,28 +31,28 @@ pub(super) fn object_response(logs: LogQueryExecutor<'_>, mut object: serde_json
 /// Reports the missing shards in `response`, and holds the query's resources until the response has been
 /// sent.
 pub(super) fn finish_response(logs: LogQueryExecutor<'_>, response: ApiResponse) -> ApiResponse {
-    let (missing, held) = logs.finish();
-    response.with_missing_shards(missing).holding(held)
+    let (missing, resources) = logs.finish();
+    response.with_missing_shards(missing).with_resources(resources)
 }
 
 /// An error that is rendered as plain text, with Loki's status codes.
-pub(super) struct Failure(Error);
+pub(super) struct LokiError(Error);
 
-impl From<Error> for Failure {
+impl From<Error> for LokiError {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl From<ParseError> for Failure {
+impl From<ParseError> for LokiError {
     fn from(error: ParseError) -> Self {
         Self(error.into())
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for LokiError {
     fn into_response(self) -> Response {
-        let mut response = respond_trace(&self.0, |_| self.0.to_string());
+        let mut response = trace_error_response(&self.0, |_| self.0.to_string());
         *response.status_mut() = match (&self.0, self.0.kind()) {
             (Error::Overloaded { .. }, _) => StatusCode::TOO_MANY_REQUESTS,
             (Error::LogqlMatching(_), _) => StatusCode::INTERNAL_SERVER_ERROR,

@@ -31,13 +31,13 @@ pub(super) async fn buildinfo() -> ApiResponse {
 pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: RequestContext) -> ApiResponse {
     let settings = proxy.settings();
     // As in Loki, 0 means unlimited retention.
-    let kept_ms = settings.keep_ms(&context.tenants).unwrap_or(0);
-    let mut streams = Vec::new();
-    for rule in context.tenants.all().iter().flat_map(|tenant| settings.retention.log_rules_of(tenant)) {
+    let retention_ms = settings.max_retention_ms(&context.tenants).unwrap_or(0);
+    let mut stream_retention = Vec::new();
+    for rule in context.tenants.all().iter().flat_map(|tenant| settings.retention.log_rules_for(tenant)) {
         let rule = json!({ "period": rule.period.to_string(), "priority": 0, "selector": rule.selector });
         // Several tenants may have the same rule.
-        if !streams.contains(&rule) {
-            streams.push(rule);
+        if !stream_retention.contains(&rule) {
+            stream_retention.push(rule);
         }
     }
     ApiResponse::json(&json!({
@@ -55,8 +55,8 @@ pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: Reques
             "metric_aggregation_enabled": false,
             "pattern_persistence_enabled": false,
             "query_timeout": format!("{}s", settings.query_timeout.as_secs()),
-            "retention_period": format!("{}s", kept_ms / 1000),
-            "retention_stream": streams,
+            "retention_period": format!("{}s", retention_ms / 1000),
+            "retention_stream": stream_retention,
             "volume_enabled": true,
             "volume_max_series": settings.limits.max_series,
         },
@@ -78,11 +78,11 @@ pub(super) async fn format_query(context: RequestContext) -> Response {
 
 /// `GET|POST /index/shards`: how a client may split a query. The list is empty, because Tricord already
 /// distributes queries over the data nodes.
-pub(super) async fn shards() -> ApiResponse {
+pub(super) async fn index_shards() -> ApiResponse {
     ApiResponse::json(&json!({ "shards": [] }))
 }
 
 /// `GET /rules` in a process that does not evaluate rules: an empty YAML map of namespaces to rule groups.
-pub(super) async fn rules() -> Response {
+pub(super) async fn empty_rules() -> Response {
     ([(header::CONTENT_TYPE, "application/yaml")], "{}\n").into_response()
 }

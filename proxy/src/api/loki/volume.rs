@@ -10,7 +10,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::logql::VolumeRequest;
 use tricord_proxy_engine::plan::logql as plan;
 
-use super::response::{Failure, data_response, object_response};
+use super::response::{LokiError, data_response, object_response};
 use super::{labels, params, render};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
@@ -20,24 +20,24 @@ use crate::state::Proxy;
 const DEFAULT_LIMIT: u64 = 100;
 
 /// `GET|POST /index/stats`
-pub(super) async fn stats(
+pub(super) async fn index_stats(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (matchers, range) = (labels::selector(&context)?, params::range(&context)?);
-        let logs = proxy.logs(&context).await?;
-        let LogTotals { streams, lines, bytes } = logs.totals(matchers, range).await?;
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let (matchers, range) = (labels::parse_optional_selector(&context)?, params::parse_range(&context)?);
+        let logs = proxy.start_log_query(&context).await?;
+        let LogTotals { streams, lines, bytes } = logs.query_totals(matchers, range).await?;
         let streams = streams.len();
         // Tricord has no per-stream chunks. Report the stream count instead, because clients only check for
         // zero.
         let stats = json!({ "streams": streams, "chunks": streams, "entries": lines, "bytes": bytes });
         Ok(object_response(logs, stats))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
-fn read_request(context: &RequestContext) -> Result<VolumeRequest, Error> {
+fn parse_request_with_regex_budget(context: &RequestContext) -> Result<VolumeRequest, Error> {
     with_regex_budget(|| parse_request(context)).map_err(|error| Error::BadData(error.to_string()))?
 }
 
@@ -47,53 +47,57 @@ fn parse_request(context: &RequestContext) -> Result<VolumeRequest, Error> {
         "" | "series" => false,
         "labels" => true,
         other => {
-            let why = format!("{other:?} is none: use series or labels");
-            return Err(Error::parameter("aggregateBy", why));
+            let reason = format!("unknown value {other:?}: use series or labels");
+            return Err(Error::invalid_parameter("aggregateBy", reason));
         }
     };
-    let named = context.params.get("targetLabels").split(',').map(str::trim);
-    let named: BTreeSet<String> = named.filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    let is_named = !named.is_empty();
+    let target_labels = context.params.get("targetLabels").split(',').map(str::trim);
+    let target_labels: BTreeSet<String> =
+        target_labels.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    let is_named = !target_labels.is_empty();
     let labels: BTreeSet<String> = match is_named {
-        true => named,
+        true => target_labels,
         false => matchers.iter().map(|matcher| matcher.name.clone()).collect(),
     };
     if is_named && !by_name {
         for name in &labels {
-            matchers.push(plan::has_label(name).map_err(|why| Error::parameter("targetLabels", why))?);
+            matchers.push(
+                plan::label_exists_matcher(name)
+                    .map_err(|reason| Error::invalid_parameter("targetLabels", reason))?,
+            );
         }
     }
-    let (labels, range) = (labels.into_iter().collect(), params::range(context)?);
-    let limit = params::count(&context.params, "limit", DEFAULT_LIMIT)? as usize;
-    Ok(VolumeRequest { matchers, labels, is_named, by_name, range, limit })
+    let (labels, range) = (labels.into_iter().collect(), params::parse_range(context)?);
+    let limit = params::parse_positive_count(&context.params, "limit", DEFAULT_LIMIT)? as usize;
+    Ok(VolumeRequest { matchers, labels, has_explicit_labels: is_named, by_name, range, limit })
 }
 
 /// `GET|POST /index/volume`
 pub(super) async fn volume(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let request = read_request(&context)?;
-        let logs = proxy.logs(&context).await?;
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let request = parse_request_with_regex_budget(&context)?;
+        let logs = proxy.start_log_query(&context).await?;
         let time_ns = request.range.end_ns;
-        let value = request.total(&logs).await?;
-        Ok(data_response(logs, render::instant(value, time_ns)))
+        let value = request.query_total(&logs).await?;
+        Ok(data_response(logs, render::instant_result(value, time_ns)))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }
 
 /// `GET|POST /index/volume_range`
 pub(super) async fn volume_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let request = read_request(&context)?;
-        let step_ns = params::step(&context, request.range)?;
-        let logs = proxy.logs(&context).await?;
-        let (value, steps) = request.by_step(&logs, step_ns).await?;
-        Ok(data_response(logs, render::range(value, steps)))
+) -> Result<ApiResponse, LokiError> {
+    let execute = async {
+        let request = parse_request_with_regex_budget(&context)?;
+        let step_ns = params::parse_step(&context, request.range)?;
+        let logs = proxy.start_log_query(&context).await?;
+        let (value, steps) = request.query_by_step(&logs, step_ns).await?;
+        Ok(data_response(logs, render::range_result(value, steps)))
     };
-    Ok(proxy.observe("logs", answer).await?)
+    Ok(proxy.observe("logs", execute).await?)
 }

@@ -10,16 +10,16 @@ use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, METRIC_NAME, Matcher};
 use tricord_promql::format::quote;
 use tricord_promql::parser::{parse, parse_selector};
-use tricord_promql::value::{Column, Grid, QueryValue};
+use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
 use tricord_proxy_engine::promql::{self, QueryRequest};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::MissingShard;
 use tricord_proxy_engine::{Error, lookup};
 
-use super::query::{context_with_timeout, lookback};
+use super::query::{context_with_timeout, parse_lookback_delta};
 use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, Reply};
-use crate::outgoing::{chain, list, whole};
+use crate::api::reply::{ErrorReply, JsonReply};
+use crate::outgoing::{array_writer, bytes_writer, chain};
 use crate::render::write_labels;
 use crate::state::Proxy;
 
@@ -27,78 +27,80 @@ use crate::state::Proxy;
 const DEFAULT_LIMIT: u64 = 20;
 const MAX_LIMIT: u64 = 500;
 /// Maximum number of `label_names[]` per request.
-const MAX_LABELS: usize = 20;
+const MAX_REQUESTED_LABELS: usize = 20;
 /// Maximum number of label names whose values `label_names` counts.
-const MAX_NAMES: u64 = 500;
+const MAX_SCANNED_LABEL_NAMES: u64 = 500;
 
 /// The parameters that all cardinality endpoints share.
-struct Counted {
+struct CardinalityRequest {
     /// The selector as sent by the client, or a selector for all series.
     selector: String,
     matchers: Vec<Matcher>,
     limit: usize,
-    t_ms: i64,
+    time_ms: i64,
     lookback_ms: i64,
     /// If set, the response also has the counts from this long before `time_ms`.
     since_ms: Option<i64>,
 }
 
-impl Counted {
-    fn read(proxy: &Proxy, context: &RequestContext) -> Result<Self, Error> {
+impl CardinalityRequest {
+    fn from_request(proxy: &Proxy, context: &RequestContext) -> Result<Self, Error> {
         let selector = match context.params.get("selector") {
             "" => format!("{{{METRIC_NAME}!=\"\"}}"),
-            text => text.to_owned(),
+            query => query.to_owned(),
         };
-        let matchers = parse_selector(&selector).map_err(|error| Error::parameter("selector", error))?;
+        let matchers =
+            parse_selector(&selector).map_err(|error| Error::invalid_parameter("selector", error))?;
         let limit = match context.params.count("limit")? {
             0 => DEFAULT_LIMIT,
             limit if limit <= MAX_LIMIT => limit,
-            _ => return Err(Error::parameter("limit", format!("limit must be at most {MAX_LIMIT}"))),
+            _ => return Err(Error::invalid_parameter("limit", format!("limit must be at most {MAX_LIMIT}"))),
         };
         let since_ms = context.params.duration("since")?;
         if since_ms.is_some_and(|ms| ms <= 0) {
-            return Err(Error::parameter("since", "since must be a positive duration"));
+            return Err(Error::invalid_parameter("since", "since must be a positive duration"));
         }
         Ok(Self {
             selector,
             matchers,
             limit: limit as usize,
-            t_ms: context.params.time("time")?.unwrap_or(context.now_ms),
-            lookback_ms: lookback(context)?.unwrap_or(proxy.settings().lookback_ms),
+            time_ms: context.params.time("time")?.unwrap_or(context.now_ms),
+            lookback_ms: parse_lookback_delta(context)?.unwrap_or(proxy.settings().lookback_ms),
             since_ms,
         })
     }
 
-    fn labels(&self, limit: u64) -> LabelQuery {
-        let start_ms = self.t_ms.saturating_sub(self.lookback_ms);
-        LabelQuery { matchers: vec![self.matchers.clone()], start_ms, end_ms: self.t_ms, limit }
+    fn label_query(&self, limit: u64) -> LabelQuery {
+        let start_ms = self.time_ms.saturating_sub(self.lookback_ms);
+        LabelQuery { matchers: vec![self.matchers.clone()], start_ms, end_ms: self.time_ms, limit }
     }
 
     /// Runs an instant query and returns its vector. The caller must drop the returned resources before the
     /// next query, because they include a query permit.
-    async fn ask(
+    async fn query_vector(
         &self,
         proxy: &Proxy,
         context: &RequestContext,
-        (text, t_ms): (&str, i64),
+        (query, time_ms): (&str, i64),
         missing: &mut Vec<MissingShard>,
-    ) -> Result<(Vec<Column>, QueryResources), Error> {
-        let expr = parse(text, &proxy.settings().parser_options())
-            .map_err(|error| Error::Internal(format!("a query of cardinality does not read: {error}")))?;
+    ) -> Result<(Vec<SeriesColumn>, QueryResources), Error> {
+        let expr = parse(query, &proxy.settings().parser_options()).map_err(|error| {
+            Error::Internal(format!("cannot parse the generated cardinality query: {error}"))
+        })?;
         let request = QueryRequest {
             context: context_with_timeout(proxy, context)?,
             expr,
-            text: text.into(),
-            grid: Grid::instant(t_ms),
+            text: query.into(),
+            grid: EvalGrid::instant(time_ms),
             lookback_ms: Some(self.lookback_ms),
             count_steps: false,
             limit: 0,
         };
-        let answer = promql::execute(proxy.engine(), &request).await?;
-        missing.extend(answer.missing);
-        match answer.value {
-            QueryValue::Vector(columns) => Ok((columns, answer.held)),
-            _ => Err(Error::Internal("a query of cardinality does not answer a vector".to_owned())),
+        let result = promql::execute(proxy.engine(), &request).await?;
+        missing.extend(result.missing);
+        match result.value {
+            QueryValue::Vector(columns) => Ok((columns, result.resources)),
+            _ => Err(Error::Internal("the cardinality query did not return a vector".to_owned())),
         }
     }
 }
@@ -107,26 +109,30 @@ impl Counted {
 pub(super) async fn label_names(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let counted = Counted::read(&proxy, &context)?;
-        let found =
-            lookup::label_names(proxy.engine(), &proxy.query_context(&context), counted.labels(MAX_NAMES))
-                .await?;
-        let (names, mut missing) = (found.value, found.missing);
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
+        let request = CardinalityRequest::from_request(&proxy, &context)?;
+        let result = lookup::list_label_names(
+            proxy.engine(),
+            &proxy.query_context(&context),
+            request.label_query(MAX_SCANNED_LABEL_NAMES),
+        )
+        .await?;
+        let (names, mut missing) = (result.value, result.missing);
         // Release the permit, because each of the following lookups acquires its own.
-        drop(found.held);
+        drop(result.resources);
         let mut counts = Vec::with_capacity(names.items.len());
         for name in names.items {
             let query = proxy.query_context(&context);
             let values =
-                lookup::label_values(proxy.engine(), &query, name.clone(), counted.labels(0)).await?;
+                lookup::list_label_values(proxy.engine(), &query, name.clone(), request.label_query(0))
+                    .await?;
             missing.extend(values.missing);
             counts.push((name, values.value.items.len()));
         }
         counts.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         let total: usize = counts.iter().map(|(_, values)| values).sum();
-        let list = counts.iter().take(counted.limit);
+        let list = counts.iter().take(request.limit);
         let list: Vec<Value> =
             list.map(|(name, values)| json!({ "label_name": name, "label_values_count": values })).collect();
         let fields = json!({
@@ -134,98 +140,111 @@ pub(super) async fn label_names(
             "label_names_count": counts.len(),
             "cardinality": list,
         });
-        let reply = Reply::fields(&fields).truncated(names.truncated);
-        reply.missing(missing, context.denies_partial())
+        let reply = JsonReply::without_envelope(&fields).with_truncation(names.truncated);
+        reply.with_missing_shards(missing, context.denies_partial())
     };
-    Ok(proxy.observe("cardinality", answer).await?)
+    Ok(proxy.observe("cardinality", execute).await?)
 }
 
 /// `GET|POST /cardinality/label_values`: for each requested label, the values with the most series.
 pub(super) async fn label_values(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let counted = Counted::read(&proxy, &context)?;
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
+        let request = CardinalityRequest::from_request(&proxy, &context)?;
         let names: Vec<&str> = context.params.all("label_names[]").collect();
-        if names.is_empty() || names.len() > MAX_LABELS || names.contains(&"") {
-            let why = format!("give label_names[] once for each label, for 1 to {MAX_LABELS} labels");
-            return Err(Error::BadData(why));
+        if names.is_empty() || names.len() > MAX_REQUESTED_LABELS || names.contains(&"") {
+            let message = format!(
+                "set label_names[] once per label, for 1 to {MAX_REQUESTED_LABELS} non-empty label names"
+            );
+            return Err(Error::BadData(message));
         }
         let mut missing = Vec::new();
-        let total = counted.total(&proxy, &context, &mut missing).await?;
+        let total = request.count_series(&proxy, &context, &mut missing).await?;
         let mut labels = Vec::with_capacity(names.len());
         for name in names {
-            labels.push(counted.label(&proxy, &context, name, &mut missing).await?);
+            labels.push(request.count_series_by_value(&proxy, &context, name, &mut missing).await?);
         }
         let fields = json!({ "series_count_total": total, "labels": labels });
-        Reply::fields(&fields).missing(missing, context.denies_partial())
+        JsonReply::without_envelope(&fields).with_missing_shards(missing, context.denies_partial())
     };
-    Ok(proxy.observe("cardinality", answer).await?)
+    Ok(proxy.observe("cardinality", execute).await?)
 }
 
 /// `GET|POST /cardinality/active_series`: the label sets of the active series.
 pub(super) async fn active_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
         if context.params.get("selector").is_empty() {
             return Err(Error::BadData("no selector parameter provided".to_owned()));
         }
-        let counted = Counted::read(&proxy, &context)?;
+        let request = CardinalityRequest::from_request(&proxy, &context)?;
         let mut missing = Vec::new();
-        let (columns, held) =
-            counted.ask(&proxy, &context, (&counted.selector, counted.t_ms), &mut missing).await?;
-        let cut = columns.len() > counted.limit && !context.params.get("limit").is_empty();
-        let keep = if cut { counted.limit } else { columns.len() };
+        let (columns, resources) = request
+            .query_vector(&proxy, &context, (&request.selector, request.time_ms), &mut missing)
+            .await?;
+        let is_truncated = columns.len() > request.limit && !context.params.get("limit").is_empty();
+        let keep = if is_truncated { request.limit } else { columns.len() };
         let sets: Vec<Labels> = columns.into_iter().take(keep).map(|column| column.labels).collect();
-        let sets = list(sets, |out, labels| write_labels(out, &labels));
-        let reply = Reply::parts(chain(whole(b"{\"data\":".to_vec()), sets), held);
-        Reply { is_bare: true, ..reply }.truncated(cut).missing(missing, context.denies_partial())
+        let sets = array_writer(sets, |out, labels| write_labels(out, &labels));
+        let reply = JsonReply::streamed(chain(bytes_writer(b"{\"data\":".to_vec()), sets), resources);
+        JsonReply { is_bare: true, ..reply }
+            .with_truncation(is_truncated)
+            .with_missing_shards(missing, context.denies_partial())
     };
-    Ok(proxy.observe("cardinality", answer).await?)
+    Ok(proxy.observe("cardinality", execute).await?)
 }
 
-impl Counted {
+impl CardinalityRequest {
     /// Returns the number of series that match the selector.
-    async fn total(
+    async fn count_series(
         &self,
         proxy: &Proxy,
         context: &RequestContext,
         missing: &mut Vec<MissingShard>,
     ) -> Result<u64, Error> {
-        let text = format!("count({})", self.selector);
-        let (columns, _) = self.ask(proxy, context, (&text, self.t_ms), missing).await?;
-        Ok(columns.first().map_or(0, count))
+        let query = format!("count({})", self.selector);
+        let (columns, _) = self.query_vector(proxy, context, (&query, self.time_ms), missing).await?;
+        Ok(columns.first().map_or(0, count_value))
     }
 
     /// Returns the response entry for the label `name`: the number of series per value, highest first.
-    async fn label(
+    async fn count_series_by_value(
         &self,
         proxy: &Proxy,
         context: &RequestContext,
         name: &str,
         missing: &mut Vec<MissingShard>,
     ) -> Result<Value, Error> {
-        let text = format!("count by ({}) ({})", quote(name), self.selector);
-        let of = |columns: Vec<Column>| {
-            let value = |column: &Column| column.labels.get(name).map(str::to_owned);
-            columns.iter().filter_map(|column| Some((value(column)?, count(column)))).collect::<Vec<_>>()
+        let query = format!("count by ({}) ({})", quote(name), self.selector);
+        let to_counts = |columns: Vec<SeriesColumn>| {
+            let value = |column: &SeriesColumn| column.labels.get(name).map(str::to_owned);
+            columns
+                .iter()
+                .filter_map(|column| Some((value(column)?, count_value(column))))
+                .collect::<Vec<_>>()
         };
-        let mut counts = of(self.ask(proxy, context, (&text, self.t_ms), missing).await?.0);
+        let mut counts =
+            to_counts(self.query_vector(proxy, context, (&query, self.time_ms), missing).await?.0);
         counts.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
-        let before: Option<HashMap<String, u64>> = match self.since_ms {
+        let earlier_counts: Option<HashMap<String, u64>> = match self.since_ms {
             None => None,
             Some(ms) => {
-                let then = (text.as_str(), self.t_ms.saturating_sub(ms));
-                Some(of(self.ask(proxy, context, then, missing).await?.0).into_iter().collect())
+                let earlier_query = (query.as_str(), self.time_ms.saturating_sub(ms));
+                Some(
+                    to_counts(self.query_vector(proxy, context, earlier_query, missing).await?.0)
+                        .into_iter()
+                        .collect(),
+                )
             }
         };
         let list = counts.iter().take(self.limit).map(|(value, series)| {
             let mut entry = json!({ "label_value": value, "series_count": series });
-            if let Some(before) = &before {
-                entry["series_count_before"] = json!(before.get(value).copied().unwrap_or(0));
+            if let Some(earlier_counts) = &earlier_counts {
+                entry["series_count_before"] = json!(earlier_counts.get(value).copied().unwrap_or(0));
             }
             entry
         });
@@ -239,7 +258,7 @@ impl Counted {
 }
 
 /// Returns the value of a series in the result of a `count` aggregation.
-fn count(column: &Column) -> u64 {
+fn count_value(column: &SeriesColumn) -> u64 {
     column.floats.first().map_or(0, |count| *count as u64)
 }
 
@@ -250,10 +269,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_name_can_be_grouped_by() {
+    fn quoted_label_names_parse_in_grouping() {
         for name in ["job", "http.status", "with \"quotes\"", "back\\slash", "new\nline"] {
-            let text = format!("count by ({}) (up)", quote(name));
-            let expr = parse(&text, &ParserOptions::default()).unwrap();
+            let query = format!("count by ({}) (up)", quote(name));
+            let expr = parse(&query, &ParserOptions::default()).unwrap();
             let tricord_promql::ast::ExprKind::Aggregate(aggregate) = &expr.kind else { panic!("{expr}") };
             assert_eq!(aggregate.grouping.labels, [name]);
         }

@@ -8,16 +8,16 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::plan::explain::{describe, merge};
+use tricord_proxy_engine::plan::explain::{describe_merge, describe_subplan};
 use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
 use tricord_proxy_engine::scatter::CallReport;
 
-use super::query::{instant_request, range_request};
+use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT, analyzes, wants_text};
-use crate::api::reply::{ErrorReply, Reply};
-use crate::outgoing::whole;
-use crate::render::{Explained, explain_text};
+use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze};
+use crate::api::reply::{ErrorReply, JsonReply};
+use crate::outgoing::bytes_writer;
+use crate::render::{ExplainOutput, render_promql_plan};
 use crate::state::Proxy;
 
 /// `GET|POST /explain`: explains a range query if `start` is set, and an instant query otherwise. By default,
@@ -27,36 +27,42 @@ pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<Response, ErrorReply> {
-    let as_text = wants_text(&context)?;
+    let as_text = is_text_format(&context)?;
     let mut text = String::new();
-    let answer = async {
+    let execute = async {
         let request = match context.params.get("start") {
-            "" => instant_request(&proxy, &context)?,
-            _ => range_request(&proxy, &context)?,
+            "" => parse_instant_request(&proxy, &context)?,
+            _ => parse_range_request(&proxy, &context)?,
         };
-        explained(&proxy, &context, &request, &mut text).await
+        build_explain_reply(&proxy, &context, &request, &mut text).await
     };
-    let reply = proxy.observe("explain", answer).await?;
+    let reply = proxy.observe("explain", execute).await?;
     if as_text {
-        let kind = HeaderValue::from_static(TEXT);
-        return Ok(([(header::CONTENT_TYPE, kind)], text).into_response());
+        let content_type = HeaderValue::from_static(TEXT_CONTENT_TYPE);
+        return Ok(([(header::CONTENT_TYPE, content_type)], text).into_response());
     }
     Ok(reply.into_response())
 }
 
-async fn explained(
+async fn build_explain_reply(
     proxy: &Proxy,
     context: &RequestContext,
     request: &QueryRequest,
     text: &mut String,
-) -> Result<Reply, Error> {
-    let run = analyzes(context, &["time", "start"])?;
+) -> Result<JsonReply, Error> {
+    let analyze = should_analyze(context, &["time", "start"])?;
     let tree = promql::explain(proxy.engine(), request).await?;
     let started = Instant::now();
-    let mut answer = if run { Some(promql::execute(proxy.engine(), request).await?) } else { None };
-    let micros = if run { started.elapsed().as_micros() as u64 } else { 0 };
+    let mut result = if analyze { Some(promql::execute(proxy.engine(), request).await?) } else { None };
+    let micros = if analyze { started.elapsed().as_micros() as u64 } else { 0 };
     let (query, steps) = (request.expr.to_string(), request.grid.steps());
-    *text = explain_text(&Explained { query: &query, steps, tree: &tree, answer: answer.as_ref(), micros });
+    *text = render_promql_plan(&ExplainOutput {
+        query: &query,
+        steps,
+        tree: &tree,
+        result: result.as_ref(),
+        micros,
+    });
     let mut data = json!({
         "query": query,
         "grid": {
@@ -65,51 +71,51 @@ async fn explained(
             "step_ms": request.grid.step_ms,
             "steps": steps,
         },
-        "analyzed": run,
+        "analyzed": analyze,
         "tree": tree,
         "text": text,
     });
-    let mut reply = Reply::default();
-    if let Some(answer) = &mut answer {
-        measured(&mut data, answer, micros);
-        reply.annotations = std::mem::take(&mut answer.annotations);
-        reply = reply.missing(std::mem::take(&mut answer.missing), context.denies_partial())?;
+    let mut reply = JsonReply::default();
+    if let Some(result) = &mut result {
+        add_measurements(&mut data, result, micros);
+        reply.annotations = std::mem::take(&mut result.annotations);
+        reply = reply.with_missing_shards(std::mem::take(&mut result.missing), context.denies_partial())?;
     }
-    reply.data = whole(data.to_string().into_bytes());
+    reply.data = bytes_writer(data.to_string().into_bytes());
     Ok(reply)
 }
 
-fn measured(data: &mut Value, answer: &QueryResult, micros: u64) {
-    data["proxy"] = json!(answer.plan.rest.to_string());
-    data["parts"] = parts(answer).into();
-    data["raw"] = answer.raw.iter().map(call).collect::<Vec<_>>().into();
+fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
+    data["proxy"] = json!(result.plan.rest.to_string());
+    data["parts"] = parts_to_json(result).into();
+    data["raw"] = result.raw_calls.iter().map(call_to_json).collect::<Vec<_>>().into();
     data["totals"] = json!({
         "micros": micros,
-        "scatter_micros": answer.timings.scattered.as_micros() as u64,
-        "merge_micros": answer.timings.merged.as_micros() as u64,
-        "evaluate_micros": answer.timings.evaluated.as_micros() as u64,
-        "series": answer.stats.series,
-        "samples": answer.stats.samples,
-        "peak_samples": answer.evaluation.peak_samples,
-        "bytes": answer.stats.bytes,
+        "scatter_micros": result.timings.scatter.as_micros() as u64,
+        "merge_micros": result.timings.merge.as_micros() as u64,
+        "evaluate_micros": result.timings.evaluation.as_micros() as u64,
+        "series": result.stats.series,
+        "samples": result.stats.samples,
+        "peak_samples": result.evaluation.peak_samples,
+        "bytes": result.stats.bytes,
     });
 }
 
-fn parts(answer: &QueryResult) -> Vec<Value> {
-    let parts = answer.plan.parts.iter().zip(&answer.parts).enumerate();
+fn parts_to_json(result: &QueryResult) -> Vec<Value> {
+    let parts = result.plan.subplans.iter().zip(&result.subplans).enumerate();
     let parts = parts.map(|(id, (part, report))| {
         json!({
             "part": id,
-            "pushed": describe(part),
-            "merge": merge(part),
+            "pushed": describe_subplan(part),
+            "merge": describe_merge(part),
             "columns": report.columns,
-            "ran": report.calls.iter().map(call).collect::<Vec<_>>(),
+            "ran": report.calls.iter().map(call_to_json).collect::<Vec<_>>(),
         })
     });
     parts.collect()
 }
 
-fn call(call: &CallReport) -> Value {
+fn call_to_json(call: &CallReport) -> Value {
     json!({
         "node": call.node.0,
         "shards": call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>(),

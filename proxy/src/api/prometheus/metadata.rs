@@ -8,8 +8,8 @@ use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
-use crate::api::reply::{ErrorReply, Reply};
-use crate::outgoing::{list, whole};
+use crate::api::reply::{ErrorReply, JsonReply};
+use crate::outgoing::{array_writer, bytes_writer};
 use crate::render::{metadata_json, write_exemplars};
 use crate::state::Proxy;
 
@@ -17,26 +17,27 @@ use crate::state::Proxy;
 pub(super) async fn metadata(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let (limit, per_family) = (bound(&context, "limit")?, bound(&context, "limit_per_metric")?);
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
+        let (limit, per_family) =
+            (parse_optional_limit(&context, "limit")?, parse_optional_limit(&context, "limit_per_metric")?);
         // As in Prometheus, `limit=0` returns nothing, whereas `limit_per_metric=0` means no limit.
         if limit == Some(0) {
-            return Ok(Reply::new(b"{}".to_vec()));
+            return Ok(JsonReply::new(b"{}".to_vec()));
         }
         let (limit, per_family) = (limit.unwrap_or(0), per_family.unwrap_or(0));
         let family = context.params.get("metric").to_owned();
-        let found =
-            lookup::metadata(proxy.engine(), &proxy.query_context(&context), family, limit, per_family)
+        let result =
+            lookup::list_metadata(proxy.engine(), &proxy.query_context(&context), family, limit, per_family)
                 .await?;
-        Reply::parts(whole(metadata_json(&found.value)), found.held)
-            .missing(found.missing, context.denies_partial())
+        JsonReply::streamed(bytes_writer(metadata_json(&result.value)), result.resources)
+            .with_missing_shards(result.missing, context.denies_partial())
     };
-    Ok(proxy.observe("metadata", answer).await?)
+    Ok(proxy.observe("metadata", execute).await?)
 }
 
 /// Parses a limit parameter. Returns `None`, which means no limit, if it is missing or negative.
-fn bound(context: &RequestContext, name: &str) -> Result<Option<u64>, Error> {
+fn parse_optional_limit(context: &RequestContext, name: &str) -> Result<Option<u64>, Error> {
     match context.params.get(name) {
         "" => Ok(None),
         text => match text.parse::<i64>() {
@@ -50,9 +51,10 @@ fn bound(context: &RequestContext, name: &str) -> Result<Option<u64>, Error> {
 pub(super) async fn exemplars(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let (start_ms, end_ms) = (exemplar_time(&context, "start")?, exemplar_time(&context, "end")?);
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
+        let (start_ms, end_ms) =
+            (parse_exemplar_time(&context, "start")?, parse_exemplar_time(&context, "end")?);
         let (start_ms, end_ms) = (start_ms.unwrap_or(MIN_TIME_MS), end_ms.unwrap_or(MAX_TIME_MS));
         if end_ms < start_ms {
             return Err(Error::BadData("end timestamp must not be before start timestamp".to_owned()));
@@ -62,21 +64,22 @@ pub(super) async fn exemplars(
         let matchers: Vec<_> =
             expr.selectors().into_iter().map(|selector| selector.matchers.clone()).collect();
         if matchers.is_empty() {
-            return Ok(Reply::new(b"[]".to_vec()));
+            return Ok(JsonReply::new(b"[]".to_vec()));
         }
         let query = LabelQuery { matchers, start_ms, end_ms, limit: 0 };
-        let found = lookup::exemplars(proxy.engine(), &proxy.query_context(&context), query).await?;
+        let result = lookup::list_exemplars(proxy.engine(), &proxy.query_context(&context), query).await?;
         let write = |out: &mut Vec<u8>, (labels, exemplars): (Labels, Vec<Exemplar>)| {
             write_exemplars(out, &labels, &exemplars)
         };
-        Reply::parts(list(found.value, write), found.held).missing(found.missing, context.denies_partial())
+        JsonReply::streamed(array_writer(result.value, write), result.resources)
+            .with_missing_shards(result.missing, context.denies_partial())
     };
-    Ok(proxy.observe("exemplars", answer).await?)
+    Ok(proxy.observe("exemplars", execute).await?)
 }
 
 /// Parses a time parameter. A time after the year 5000 is interpreted as milliseconds, because Grafana's
 /// probe request sends milliseconds instead of seconds.
-fn exemplar_time(context: &RequestContext, name: &str) -> Result<Option<i64>, Error> {
+fn parse_exemplar_time(context: &RequestContext, name: &str) -> Result<Option<i64>, Error> {
     const YEAR_5000_MS: i64 = 95_617_584_000_000;
     Ok(context.params.time(name)?.map(|t_ms| if t_ms > YEAR_5000_MS { t_ms / 1000 } else { t_ms }))
 }

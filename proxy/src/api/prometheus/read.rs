@@ -8,30 +8,33 @@ use tricord_proxy_engine::Error;
 
 use crate::api::context::read_tenants;
 use crate::api::reply::ErrorReply;
-use crate::remote_read::{self, Form, ReadRequest};
+use crate::remote_read::{self, ReadRequest, ResponseFormat};
 use crate::state::Proxy;
 
 /// Maximum size of a request body.
 const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// `POST /read`
-pub(super) async fn read(State(proxy): State<Proxy>, request: Request) -> Result<Response, ErrorReply> {
+pub(super) async fn handle_remote_read(
+    State(proxy): State<Proxy>,
+    request: Request,
+) -> Result<Response, ErrorReply> {
     let (parts, body) = request.into_parts();
     let tenants = read_tenants(&parts.headers)?;
     let body = to_bytes(body, MAX_BODY_BYTES).await;
-    let body = body.map_err(|error| Error::BadData(format!("cannot read the request: {error}")))?;
+    let body = body.map_err(|error| Error::BadData(format!("cannot read the request body: {error}")))?;
     let request = ReadRequest::decode(tenants, &body)?;
-    match request.form {
-        Form::Samples => {
-            let answer = remote_read::samples(&proxy, request).await?;
+    match request.format {
+        ResponseFormat::Samples => {
+            let body = remote_read::samples_body(&proxy, request).await?;
             let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
-            Ok((headers, answer).into_response())
+            Ok((headers, body).into_response())
         }
-        Form::Chunks => {
-            let kind = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
+        ResponseFormat::Chunks => {
+            let content_type = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
             let mut headers = HeaderMap::new();
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-            let frames = remote_read::chunks(&proxy, request).await?;
+            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+            let frames = remote_read::stream_chunks(&proxy, request).await?;
             Ok((headers, Body::from_stream(frames)).into_response())
         }
     }

@@ -4,47 +4,47 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tricord_promql::value::Grid;
+use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::promql::QueryResult;
 
 use crate::api::context::RequestContext;
 
 /// The supported values of `stats`. Any other non-empty value is treated as [`STATS_TOTALS`].
-const TOTALS: &str = "true";
-const STEPS: &str = "all";
+const STATS_TOTALS: &str = "true";
+const STATS_PER_STEP: &str = "all";
 
 /// Returns whether the request has a `stats` parameter, so that samples must be counted.
-pub(super) fn are_wanted(context: &RequestContext) -> bool {
+pub(super) fn is_requested(context: &RequestContext) -> bool {
     !context.params.get("stats").is_empty()
 }
 
 /// Returns Prometheus' warning if the value of `stats` is not supported.
-pub(super) fn warning(context: &RequestContext) -> Option<String> {
+pub(super) fn deprecation_warning(context: &RequestContext) -> Option<String> {
     let value = context.params.get("stats");
-    let known = ["", TOTALS, STEPS].contains(&value);
-    (!known).then(|| {
+    let is_known = ["", STATS_TOTALS, STATS_PER_STEP].contains(&value);
+    (!is_known).then(|| {
         format!(
             "value {value:?} for parameter \"stats\" is deprecated and will be rejected in the next major release, \
-             use {TOTALS:?} or {STEPS:?}"
+             use {STATS_TOTALS:?} or {STATS_PER_STEP:?}"
         )
     })
 }
 
 /// Returns the `stats` field of the response, if it was requested.
-pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -> Option<Value> {
-    if !are_wanted(context) {
+pub(super) fn to_json(context: &RequestContext, result: &QueryResult, grid: EvalGrid) -> Option<Value> {
+    if !is_requested(context) {
         return None;
     }
-    let (timings, steps) = (answer.timings, answer.evaluation.steps.clone().unwrap_or_default());
+    let (timings, steps) = (result.timings, result.evaluation.steps.clone().unwrap_or_default());
     let seconds = |time: Duration| time.as_secs_f64();
-    let prepared = timings.scattered + timings.merged;
-    let evaluated = prepared + timings.evaluated;
+    let prepared = timings.scatter + timings.merge;
+    let evaluated = prepared + timings.evaluation;
     let mut samples = json!({
         "totalQueryableSamples": steps.queryable.iter().sum::<u64>(),
         "samplesRead": steps.read.iter().sum::<u64>(),
-        "peakSamples": answer.evaluation.peak_samples.max(answer.stats.peak_samples),
+        "peakSamples": result.evaluation.peak_samples.max(result.stats.peak_samples),
     });
-    if context.params.get("stats") == STEPS {
+    if context.params.get("stats") == STATS_PER_STEP {
         samples["totalQueryableSamplesPerStep"] = per_step(&steps.queryable, grid);
         samples["samplesReadPerStep"] = per_step(&steps.read, grid);
     }
@@ -54,16 +54,16 @@ pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -
             // The merge already produces sorted series.
             "resultSortTime": 0.0,
             "queryPreparationTime": seconds(prepared),
-            "innerEvalTime": seconds(timings.evaluated),
-            "execQueueTime": seconds(timings.queued),
-            "execTotalTime": seconds(timings.queued + evaluated),
+            "innerEvalTime": seconds(timings.evaluation),
+            "execQueueTime": seconds(timings.queue),
+            "execTotalTime": seconds(timings.queue + evaluated),
         },
         "samples": samples,
     }))
 }
 
 /// Returns a `[time in seconds, count]` pair for each step.
-fn per_step(counts: &[u64], grid: Grid) -> Value {
+fn per_step(counts: &[u64], grid: EvalGrid) -> Value {
     let pair = |(step, count): (usize, &u64)| {
         let t_ms = grid.time(step);
         // Integer seconds have no decimal point, as in Go's JSON encoding.

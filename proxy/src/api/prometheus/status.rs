@@ -10,7 +10,7 @@ use tricord_promql::functions::Function;
 use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, Reply};
+use crate::api::reply::{ErrorReply, JsonReply};
 use crate::state::Proxy;
 
 /// The Prometheus version whose API and query language Tricord implements. Clients enable features based on
@@ -18,28 +18,28 @@ use crate::state::Proxy;
 const PROMETHEUS_VERSION: &str = "3.14.0";
 
 /// `GET /targets`
-pub(super) async fn targets() -> Reply {
-    Reply::json(&json!({ "activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {} }))
+pub(super) async fn targets() -> JsonReply {
+    JsonReply::json(&json!({ "activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {} }))
 }
 
 /// `GET /targets/metadata`
-pub(super) async fn empty_list() -> Reply {
-    Reply::json(&json!([]))
+pub(super) async fn targets_metadata() -> JsonReply {
+    JsonReply::json(&json!([]))
 }
 
 /// `GET /scrape_pools`
-pub(super) async fn scrape_pools() -> Reply {
-    Reply::json(&json!({ "scrapePools": [] }))
+pub(super) async fn scrape_pools() -> JsonReply {
+    JsonReply::json(&json!({ "scrapePools": [] }))
 }
 
 /// `GET /features`
-pub(super) async fn features(State(proxy): State<Proxy>) -> Reply {
+pub(super) async fn features(State(proxy): State<Proxy>) -> JsonReply {
     let config = proxy.config();
     let functions: serde_json::Map<String, Value> = Function::ALL
         .iter()
         .map(|f| (f.as_str().to_owned(), json!(!f.signature().experimental || config.experimental_functions)))
         .collect();
-    Reply::json(&json!({
+    JsonReply::json(&json!({
         "api": { "label_values_match": true, "query_stats": true, "time_range_labels": true, "time_range_series": true },
         "promql": {
             "at_modifier": true,
@@ -55,7 +55,7 @@ pub(super) async fn features(State(proxy): State<Proxy>) -> Reply {
 
 /// `GET /status/buildinfo`. If rule groups can be changed through the API, the response advertises that as
 /// Mimir does. Otherwise clients treat Tricord as a plain Prometheus server.
-pub(super) async fn buildinfo(can_change_rules: bool) -> Reply {
+pub(super) async fn buildinfo(can_change_rules: bool) -> JsonReply {
     let mut info = json!({
         "version": PROMETHEUS_VERSION,
         "revision": format!("tricord-{}", env!("CARGO_PKG_VERSION")),
@@ -67,17 +67,17 @@ pub(super) async fn buildinfo(can_change_rules: bool) -> Reply {
     if can_change_rules {
         info["features"] = json!({ "ruler_config_api": "true" });
     }
-    Reply::json(&info)
+    JsonReply::json(&info)
 }
 
 /// `GET /status/cluster`: a Tricord extension that returns the same data as `tricord cluster status --json`.
-pub(super) async fn cluster(State(proxy): State<Proxy>) -> Result<impl IntoResponse, ErrorReply> {
+pub(super) async fn cluster_status(State(proxy): State<Proxy>) -> Result<impl IntoResponse, ErrorReply> {
     let view = proxy.cluster_status().view().await?;
-    Ok(([(header::CACHE_CONTROL, "no-store")], Reply::new(view.to_vec())))
+    Ok(([(header::CACHE_CONTROL, "no-store")], JsonReply::new(view.to_vec())))
 }
 
 /// `GET /status/config`
-pub(super) async fn config(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
+pub(super) async fn config(State(proxy): State<Proxy>) -> Result<JsonReply, ErrorReply> {
     // The `yaml` field can hold JSON, because JSON is valid YAML.
     let config = proxy.config();
     let text = serde_json::to_value(config).and_then(|mut settings| {
@@ -86,23 +86,23 @@ pub(super) async fn config(State(proxy): State<Proxy>) -> Result<Reply, ErrorRep
         serde_json::to_string_pretty(&json!({ "proxy": settings }))
     });
     let text = text.map_err(|error| Error::Internal(error.to_string()))?;
-    Ok(Reply::json(&json!({ "yaml": text })))
+    Ok(JsonReply::json(&json!({ "yaml": text })))
 }
 
 /// `GET /status/runtimeinfo`
-pub(super) async fn runtimeinfo(State(proxy): State<Proxy>, context: RequestContext) -> Reply {
+pub(super) async fn runtimeinfo(State(proxy): State<Proxy>, context: RequestContext) -> JsonReply {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let settings = proxy.settings();
-    let retention = match settings.keep_ms(&context.tenants) {
+    let retention = match settings.max_retention_ms(&context.tenants) {
         None => "unbounded".to_owned(),
         Some(keep_ms) => HumanDuration::from_millis(keep_ms.cast_unsigned()).to_string(),
     };
-    let started = rfc3339(proxy.started_ms());
-    Reply::json(&json!({
+    let started = format_rfc3339(proxy.started_ms());
+    JsonReply::json(&json!({
         "startTime": started,
         "CWD": "",
         "hostname": "",
-        "serverTime": rfc3339(context.now_ms),
+        "serverTime": format_rfc3339(context.now_ms),
         "reloadConfigSuccess": true,
         "lastConfigTime": started,
         "corruptionCount": 0,
@@ -116,30 +116,34 @@ pub(super) async fn runtimeinfo(State(proxy): State<Proxy>, context: RequestCont
 }
 
 /// Formats Unix milliseconds as RFC 3339 in UTC.
-fn rfc3339(t_ms: i64) -> String {
+fn format_rfc3339(t_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(t_ms).map_or_else(|_| t_ms.to_string(), |time| format!("{time:.3}"))
 }
 
 /// `GET /status/walreplay`: the WAL replay of the data node in this process, which serves requests while it
 /// replays. Shards are replayed in parallel, so there is no current segment: the replay is reported as a
 /// single step.
-pub(super) async fn walreplay(State(proxy): State<Proxy>) -> Reply {
+pub(super) async fn walreplay(State(proxy): State<Proxy>) -> JsonReply {
     let (remaining, state) = if proxy.is_replaying() { (1, "in progress") } else { (0, "done") };
-    Reply::json(&json!({ "min": 0, "max": remaining, "current": 0, "state": state }))
+    JsonReply::json(&json!({ "min": 0, "max": remaining, "current": 0, "state": state }))
 }
 
 /// `GET /status/tsdb`
-pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
-    let answer = async {
-        let top =
+pub(super) async fn tsdb_status(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<JsonReply, ErrorReply> {
+    let execute = async {
+        let limit =
             match context.params.get("limit") {
                 "" => 10,
                 text => text.parse::<u32>().ok().filter(|limit| (1..=10_000).contains(limit)).ok_or_else(
                     || Error::BadData("limit must be a positive number, at most 10000".to_owned()),
                 )?,
             };
-        let found = lookup::cardinality(proxy.engine(), &proxy.query_context(&context), top).await?;
-        let counts = &found.value;
+        let result =
+            lookup::compute_cardinality(proxy.engine(), &proxy.query_context(&context), limit).await?;
+        let counts = &result.value;
         let list = |entries: &[(String, u64)]| -> Vec<Value> {
             entries.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect()
         };
@@ -156,9 +160,9 @@ pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) ->
             "memoryInBytesByLabelName": list(&counts.bytes_by_label),
             "seriesCountByLabelValuePair": list(&counts.by_pair),
         });
-        Reply::json(&data).missing(found.missing, context.denies_partial())
+        JsonReply::json(&data).with_missing_shards(result.missing, context.denies_partial())
     };
-    Ok(proxy.observe("status", answer).await?)
+    Ok(proxy.observe("status", execute).await?)
 }
 
 #[cfg(test)]
@@ -166,10 +170,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_rfc3339() {
-        assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
-        assert_eq!(rfc3339(1_709_164_799_999), "2024-02-28T23:59:59.999Z");
-        assert_eq!(rfc3339(1_709_164_800_000), "2024-02-29T00:00:00.000Z");
-        assert_eq!(rfc3339(-1), "1969-12-31T23:59:59.999Z");
+    fn formats_times_as_rfc3339() {
+        assert_eq!(format_rfc3339(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(format_rfc3339(1_709_164_799_999), "2024-02-28T23:59:59.999Z");
+        assert_eq!(format_rfc3339(1_709_164_800_000), "2024-02-29T00:00:00.000Z");
+        assert_eq!(format_rfc3339(-1), "1969-12-31T23:59:59.999Z");
     }
 }

@@ -3,24 +3,24 @@
 use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::Error;
 
-use crate::api::reply::respond_trace;
+use crate::api::reply::trace_error_response;
 
 /// An error as a line of plain text, as Tempo returns it.
-pub(super) struct Failure(pub(super) Error);
+pub(super) struct TempoError(pub(super) Error);
 
-impl From<Error> for Failure {
+impl From<Error> for TempoError {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for TempoError {
     fn into_response(self) -> Response {
-        respond_trace(&self.0, |_| self.0.to_string())
+        trace_error_response(&self.0, |_| self.0.to_string())
     }
 }
 
 /// Converts a TraceQL parse error.
-pub(super) fn wrong_query(error: tricord_traceql::ParseError) -> Error {
+pub(super) fn invalid_query(error: tricord_traceql::ParseError) -> Error {
     Error::BadData(format!("invalid TraceQL query: {error}"))
 }

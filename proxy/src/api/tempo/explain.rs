@@ -11,18 +11,18 @@ use tricord_fragment::FragmentStats;
 use tricord_fragment::trace::TraceqlSearch;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::traceql::{self as plan, SpanRead};
-use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::MissingShard;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Query, Series};
 
-use super::error::{Failure, wrong_query};
+use super::error::{TempoError, invalid_query};
 use super::{metrics, search};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT, analyzes, wants_text, write_stats};
-use crate::api::reply::Reply;
-use crate::render::{ExplainedParts, explain_parts};
+use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, write_stats};
+use crate::api::reply::JsonReply;
+use crate::render::{SubplanExplainOutput, render_subplans};
 use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
@@ -37,19 +37,19 @@ enum ExplainQuery {
 impl ExplainQuery {
     /// Plans `query` with the request's parameters. A metrics query is a range query if `start` or `since` is
     /// set, and an instant query otherwise.
-    fn read(context: &RequestContext, query: Query) -> Result<(Self, Step<SpanRead>), Error> {
-        let is_weighed = query.is_weighed();
+    fn plan(context: &RequestContext, query: Query) -> Result<(Self, PlanStep<SpanRead>), Error> {
+        let extrapolate = query.is_weighed();
         match query.body {
             Body::Spans(stages) => {
-                let query = search::query(context, &stages)?;
-                let tree = plan::traces(&stages, &query);
+                let query = search::traceql_search(context, &stages)?;
+                let tree = plan::explain_search(&stages, &query);
                 Ok((Self::Traces(query), tree))
             }
             Body::Series(series) => {
                 let is_range = ["start", "since"].iter().any(|name| !context.params.get(name).is_empty());
                 let grid = if is_range { metrics::range_grid } else { metrics::instant_grid }(context)?;
-                let tree = plan::series(&series, grid);
-                Ok((Self::Series(series, grid, is_weighed), tree))
+                let tree = plan::explain_metric_query(&series, grid);
+                Ok((Self::Series(series, grid, extrapolate), tree))
             }
         }
     }
@@ -62,11 +62,11 @@ impl ExplainQuery {
     }
 
     /// Runs the query normally and discards the result. Returns the missing shards.
-    async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<Vec<MissingShard>, Error> {
+    async fn run(self, executor: &TraceQueryExecutor<'_>) -> Result<Vec<MissingShard>, Error> {
         Ok(match self {
-            Self::Traces(query) => queries.traceql(query).await?.missing,
-            Self::Series(series, grid, is_weighed) => {
-                queries.series(&series, grid, Some(0), is_weighed).await?.missing
+            Self::Traces(query) => executor.search_traceql(query).await?.missing,
+            Self::Series(series, grid, extrapolate) => {
+                executor.evaluate_metrics(&series, grid, Some(0), extrapolate).await?.missing
             }
         })
     }
@@ -79,36 +79,40 @@ impl ExplainQuery {
 pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Response, Failure> {
-    let as_text = wants_text(&context)?;
+) -> Result<Response, TempoError> {
+    let as_text = is_text_format(&context)?;
     let mut text = String::new();
-    let reply = proxy.observe("explain", explained(&proxy, &context, &mut text)).await?;
+    let reply = proxy.observe("explain", explain_query(&proxy, &context, &mut text)).await?;
     Ok(match as_text {
-        true => ([(header::CONTENT_TYPE, TEXT)], text).into_response(),
+        true => ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], text).into_response(),
         false => reply.into_response(),
     })
 }
 
-async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -> Result<Reply, Error> {
-    let runs = analyzes(context, &["start", "end", "since"])?;
-    let query = tricord_traceql::parse(metrics::text(context)).map_err(wrong_query)?;
-    let shown = query.to_string();
-    let (question, tree) = ExplainQuery::read(context, query)?;
-    let grid = question.grid();
-    let (mut ran, mut missing) = (None, vec![]);
-    if runs {
-        let queries = proxy.span_queries(context).await?;
+async fn explain_query(
+    proxy: &Proxy,
+    context: &RequestContext,
+    text: &mut String,
+) -> Result<JsonReply, Error> {
+    let should_run = should_analyze(context, &["start", "end", "since"])?;
+    let query = tricord_traceql::parse(metrics::query_text(context)).map_err(invalid_query)?;
+    let query_text = query.to_string();
+    let (planned_query, tree) = ExplainQuery::plan(context, query)?;
+    let grid = planned_query.grid();
+    let (mut execution_stats, mut missing) = (None, vec![]);
+    if should_run {
+        let executor = proxy.start_trace_query(context).await?;
         let started = Instant::now();
-        missing = question.run(&queries).await?;
-        ran = Some(queries.take_execution_stats(started));
+        missing = planned_query.run(&executor).await?;
+        execution_stats = Some(executor.take_execution_stats(started));
     }
-    *text = explain_parts(&ExplainedParts {
-        query: &shown,
+    *text = render_subplans(&SubplanExplainOutput {
+        query: &query_text,
         steps: grid.map(|grid| grid.points as u64),
         tree: &tree,
-        ran: ran.as_ref(),
+        execution_stats: execution_stats.as_ref(),
     });
-    let mut data = json!({ "query": shown, "analyzed": runs, "tree": tree, "text": text });
+    let mut data = json!({ "query": query_text, "analyzed": should_run, "tree": tree, "text": text });
     if let Some(grid) = grid {
         data["grid"] = json!({
             "start_ms": grid.start_ns.div_euclid(NANOS_PER_MS),
@@ -117,12 +121,12 @@ async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -
             "steps": grid.points,
         });
     }
-    if let Some(ran) = &ran {
-        write_stats(ran, &tree, &mut data, costs);
+    if let Some(execution_stats) = &execution_stats {
+        write_stats(execution_stats, &tree, &mut data, scan_stats_json);
     }
-    Reply::json(&data).missing(missing, context.denies_partial())
+    JsonReply::json(&data).with_missing_shards(missing, context.denies_partial())
 }
 
-fn costs(stats: &FragmentStats) -> Value {
+fn scan_stats_json(stats: &FragmentStats) -> Value {
     json!({ "spans": stats.spans, "stored_bytes": stats.bytes })
 }

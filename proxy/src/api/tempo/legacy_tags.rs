@@ -1,6 +1,6 @@
 //! Parses the `tags` parameter of Tempo's legacy search.
 
-use tricord_fragment::trace::{Comparison, Condition, Field, Operand};
+use tricord_fragment::trace::{ComparisonOp, ConditionValue, SpanCondition, SpanField};
 use tricord_proxy_engine::Error;
 
 /// Maximum number of conditions in one search.
@@ -11,27 +11,27 @@ const MAX_CONDITIONS: usize = 64;
 /// # Errors
 /// [`Error::BadData`] if a pair has no `=`, a quote is not closed, or there are more than [`MAX_CONDITIONS`]
 /// tags.
-pub(super) fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
-    let bad = |why: &str| Error::parameter("tags", why);
+pub(super) fn parse_legacy_tags(text: &str) -> Result<Vec<SpanCondition>, Error> {
+    let invalid = |reason: &str| Error::invalid_parameter("tags", reason);
     let mut conditions = Vec::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
-        let (key, behind) =
-            rest.split_once('=').ok_or_else(|| bad("write tags as key=value, separated by spaces"))?;
+        let (key, after_key) =
+            rest.split_once('=').ok_or_else(|| invalid("expected key=value pairs separated by spaces"))?;
         let value;
-        if let Some(quoted) = behind.strip_prefix('"') {
-            let (inner, end) = unquote(quoted).ok_or_else(|| bad("a quote is not closed"))?;
+        if let Some(quoted) = after_key.strip_prefix('"') {
+            let (inner, end) = unquote(quoted).ok_or_else(|| invalid("unterminated quoted value"))?;
             value = inner;
             rest = &quoted[end..];
         } else {
-            let end = behind.find(char::is_whitespace).unwrap_or(behind.len());
-            value = behind[..end].to_owned();
-            rest = &behind[end..];
+            let end = after_key.find(char::is_whitespace).unwrap_or(after_key.len());
+            value = after_key[..end].to_owned();
+            rest = &after_key[end..];
         }
         rest = rest.trim_start();
-        conditions.push(condition(key.trim(), value));
+        conditions.push(tag_condition(key.trim(), value));
         if conditions.len() > MAX_CONDITIONS {
-            return Err(bad(&format!("there are more than {}", MAX_CONDITIONS)));
+            return Err(invalid(&format!("number of tags exceeds the limit of {}", MAX_CONDITIONS)));
         }
     }
     Ok(conditions)
@@ -41,9 +41,9 @@ pub(super) fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
 fn unquote(text: &str) -> Option<(String, usize)> {
     let mut out = String::new();
     let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
+    while let Some((offset, c)) = chars.next() {
         match c {
-            '"' => return Some((out, at + 1)),
+            '"' => return Some((out, offset + 1)),
             '\\' => out.push(chars.next()?.1),
             c => out.push(c),
         }
@@ -51,17 +51,20 @@ fn unquote(text: &str) -> Option<(String, usize)> {
     None
 }
 
-fn condition(key: &str, value: String) -> Condition {
+fn tag_condition(key: &str, value: String) -> SpanCondition {
     let field = match key {
-        "name" => Field::Name,
-        "status" | "status.code" => Field::Status,
-        "root.name" | "rootName" => Field::RootName,
-        "root.service.name" | "rootServiceName" => Field::RootServiceName,
-        key => Field::Anywhere(key.to_owned()),
+        "name" => SpanField::Name,
+        "status" | "status.code" => SpanField::Status,
+        "root.name" | "rootName" => SpanField::RootName,
+        "root.service.name" | "rootServiceName" => SpanField::RootServiceName,
+        key => SpanField::Anywhere(key.to_owned()),
     };
     // As in Tempo, values match as substrings.
-    let is_part = field != Field::Status;
-    Condition { is_part, ..Condition::new(field, Comparison::Equal, Operand::Text(value)) }
+    let is_part = field != SpanField::Status;
+    SpanCondition {
+        is_substring: is_part,
+        ..SpanCondition::new(field, ComparisonOp::Equal, ConditionValue::Text(value))
+    }
 }
 
 #[cfg(test)]
@@ -69,20 +72,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn legacy_tags_are_logfmt() {
-        let conditions = legacy_tags(r#" service.name=shop  name="GET /a b" http.status_code=500"#).unwrap();
-        let shown = |condition: &Condition| format!("{:?} {:?}", condition.field, condition.value);
+    fn parses_tags_as_logfmt() {
+        let conditions =
+            parse_legacy_tags(r#" service.name=shop  name="GET /a b" http.status_code=500"#).unwrap();
+        let describe = |condition: &SpanCondition| format!("{:?} {:?}", condition.field, condition.value);
         assert_eq!(
-            conditions.iter().map(shown).collect::<Vec<_>>(),
+            conditions.iter().map(describe).collect::<Vec<_>>(),
             [
                 r#"Anywhere("service.name") Text("shop")"#,
                 r#"Name Text("GET /a b")"#,
                 r#"Anywhere("http.status_code") Text("500")"#,
             ]
         );
-        assert!(conditions.iter().all(|condition| condition.is_part && condition.op == Comparison::Equal));
-        assert!(!legacy_tags("status=error").unwrap()[0].is_part);
-        assert!(legacy_tags("oops").is_err());
-        assert!(legacy_tags("a=\"b").is_err());
+        assert!(
+            conditions.iter().all(|condition| condition.is_substring && condition.op == ComparisonOp::Equal)
+        );
+        assert!(!parse_legacy_tags("status=error").unwrap()[0].is_substring);
+        assert!(parse_legacy_tags("oops").is_err());
+        assert!(parse_legacy_tags("a=\"b").is_err());
     }
 }

@@ -5,8 +5,8 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Valu
 use prost::Message;
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
 use tricord_series::StepGrid;
-use tricord_traceql::metric::{Exemplar, Line};
-use tricord_traceql::value::{Value, duration_text};
+use tricord_traceql::metric::{Exemplar, TimeSeries};
+use tricord_traceql::value::{Value, format_duration};
 
 /// The messages and the service that prost and tonic generate from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
@@ -15,15 +15,15 @@ pub(super) mod pb {
 }
 
 /// Tempo's placeholder for the root service of a trace whose root span has not arrived.
-pub(super) const NO_ROOT: &str = "<root span not yet received>";
+pub(super) const MISSING_ROOT_PLACEHOLDER: &str = "<root span not yet received>";
 
 /// Converts a search result.
-pub(super) fn trace(found: &TraceSummary) -> pb::Trace {
-    let span_sets = match found.sets.as_slice() {
-        [] => vec![set(&found.matched, found.matched_total, &[])],
-        sets => sets.iter().map(|found| set(&found.spans, found.total, &found.attributes)).collect(),
+pub(super) fn to_trace(summary: &TraceSummary) -> pb::Trace {
+    let span_sets = match summary.sets.as_slice() {
+        [] => vec![to_span_set(&summary.matched, summary.matched_total, &[])],
+        sets => sets.iter().map(|set| to_span_set(&set.spans, set.total, &set.attributes)).collect(),
     };
-    let service_stats = found
+    let service_stats = summary
         .services
         .iter()
         .map(|(name, spans, errors)| {
@@ -31,56 +31,60 @@ pub(super) fn trace(found: &TraceSummary) -> pb::Trace {
         })
         .collect();
     pb::Trace {
-        trace_id: hex::encode(found.trace_id),
-        root_service_name: match found.root_service.as_str() {
-            "" => NO_ROOT.to_owned(),
+        trace_id: hex::encode(summary.trace_id),
+        root_service_name: match summary.root_service.as_str() {
+            "" => MISSING_ROOT_PLACEHOLDER.to_owned(),
             name => name.to_owned(),
         },
-        root_trace_name: found.root_name.clone(),
-        start_time_unix_nano: found.start_ns,
-        duration_ms: u32::try_from(found.duration_ns / 1_000_000).unwrap_or(u32::MAX),
+        root_trace_name: summary.root_name.clone(),
+        start_time_unix_nano: summary.start_ns,
+        duration_ms: u32::try_from(summary.duration_ns / 1_000_000).unwrap_or(u32::MAX),
         span_sets,
         service_stats,
     }
 }
 
-fn set(spans: &[MatchedSpan], matched: u32, attributes: &[Vec<u8>]) -> pb::SpanSet {
-    pb::SpanSet { spans: spans.iter().map(span).collect(), matched, attributes: key_values(attributes) }
+fn to_span_set(spans: &[MatchedSpan], matched: u32, attributes: &[Vec<u8>]) -> pb::SpanSet {
+    pb::SpanSet {
+        spans: spans.iter().map(to_span).collect(),
+        matched,
+        attributes: decode_attributes(attributes),
+    }
 }
 
-fn span(span: &MatchedSpan) -> pb::Span {
+fn to_span(span: &MatchedSpan) -> pb::Span {
     pb::Span {
         span_id: hex::encode(span.span_id),
         name: span.name.clone(),
         start_time_unix_nano: span.start_ns,
         duration_nanos: span.duration_ns,
-        attributes: key_values(&span.attributes),
+        attributes: decode_attributes(&span.attributes),
     }
 }
 
-fn key_values(encoded: &[Vec<u8>]) -> Vec<KeyValue> {
+fn decode_attributes(encoded: &[Vec<u8>]) -> Vec<KeyValue> {
     encoded.iter().filter_map(|bytes| KeyValue::decode(bytes.as_slice()).ok()).collect()
 }
 
-fn any_value(value: &Value<'_>) -> Any {
+fn to_any_value(value: &Value<'_>) -> Any {
     match value {
-        Value::Bool(truth) => Any::BoolValue(*truth),
+        Value::Bool(value) => Any::BoolValue(*value),
         Value::Int(number) => Any::IntValue(*number),
         Value::Float(number) => Any::DoubleValue(*number),
         Value::Text(text) => Any::StringValue(text.clone().into_owned()),
-        Value::Duration(nanos) => Any::StringValue(duration_text(*nanos)),
+        Value::Duration(nanos) => Any::StringValue(format_duration(*nanos)),
         Value::Status(status) => Any::StringValue(status.name().to_owned()),
         Value::Kind(kind) => Any::StringValue(kind.name().to_owned()),
         Value::Nil => Any::StringValue("nil".to_owned()),
     }
 }
 
-fn labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
+fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
     let label = |(name, value): &(String, Value<'static>)| {
         let value = match value {
             // TraceQL evaluates trace ids without leading zeros, but logs contain all 32 digits.
             Value::Text(id) if name == "trace:id" => Any::StringValue(format!("{id:0>32}")),
-            value => any_value(value),
+            value => to_any_value(value),
         };
         KeyValue { key: name.clone(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
     };
@@ -88,25 +92,25 @@ fn labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
 }
 
 /// Converts a series of a range query. Steps whose value is NaN are omitted.
-pub(super) fn series(grid: &StepGrid, line: &Line) -> pb::Series {
-    let timestamp_ms = |place: usize| (grid.start_ns + place as i64 * grid.step_ns) / 1_000_000;
+pub(super) fn to_series(grid: &StepGrid, line: &TimeSeries) -> pb::Series {
+    let timestamp_ms = |step: usize| (grid.start_ns + step as i64 * grid.step_ns) / 1_000_000;
     let points = line.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
     let exemplar = |exemplar: &Exemplar| pb::Exemplar {
-        labels: labels(&exemplar.labels),
+        labels: to_labels(&exemplar.labels),
         value: exemplar.value.unwrap_or(f64::NAN),
         timestamp_ms: exemplar.time_ns / 1_000_000,
     };
     pb::Series {
-        labels: labels(&line.labels),
+        labels: to_labels(&line.labels),
         samples: points
-            .map(|(place, value)| pb::Sample { value: *value, timestamp_ms: timestamp_ms(place) })
+            .map(|(step, value)| pb::Sample { value: *value, timestamp_ms: timestamp_ms(step) })
             .collect(),
         exemplars: line.exemplars.iter().map(exemplar).collect(),
     }
 }
 
 /// Converts a series of an instant query.
-pub(super) fn instant(line: &Line) -> pb::InstantSeries {
+pub(super) fn to_instant_series(line: &TimeSeries) -> pb::InstantSeries {
     let value = line.points.first().copied().unwrap_or(f64::NAN);
-    pb::InstantSeries { labels: labels(&line.labels), value }
+    pb::InstantSeries { labels: to_labels(&line.labels), value }
 }

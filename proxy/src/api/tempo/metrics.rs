@@ -6,20 +6,20 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
-use tricord_traceql::metric::Line;
-use tricord_traceql::value::{Value, duration_text, read_duration};
+use tricord_traceql::metric::TimeSeries;
+use tricord_traceql::value::{Value, format_duration, parse_duration_literal};
 
-use super::error::{Failure, wrong_query};
+use super::error::{TempoError, invalid_query};
 use super::{messages, render};
 use crate::api::context::RequestContext;
-use crate::api::params::{parse_duration, rfc3339};
+use crate::api::params::{parse_duration, parse_rfc3339};
 use crate::api::response::ApiResponse;
-use crate::outgoing::{chain, list, whole};
+use crate::outgoing::{array_writer, bytes_writer, chain};
 use crate::state::Proxy;
 
-const SECOND_NS: i64 = 1_000_000_000;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// Time range of a query that sets neither `start` nor `since`.
-const DEFAULT_RANGE_NS: i64 = 3600 * SECOND_NS;
+const DEFAULT_RANGE_NS: i64 = 3600 * NANOS_PER_SECOND;
 /// Maximum number of points per series.
 const MAX_POINTS: i64 = 10_000;
 /// Maximum number of exemplars per response.
@@ -33,39 +33,38 @@ pub(super) struct MetricsQuery {
     /// Maximum number of exemplars. `None` selects the default.
     exemplars: Option<u32>,
     /// Whether counts are extrapolated from sampled traces.
-    is_weighed: bool,
+    extrapolate: bool,
     max_series: usize,
 }
 
 impl MetricsQuery {
     /// Parses a range query.
-    pub(super) fn range(context: &RequestContext) -> Result<Self, Error> {
-        Self::read(context, range_grid(context)?)
+    pub(super) fn parse_range(context: &RequestContext) -> Result<Self, Error> {
+        Self::parse_with_grid(context, range_grid(context)?)
     }
 
     /// Parses an instant query, whose single point covers the entire time range.
-    pub(super) fn instant(context: &RequestContext) -> Result<Self, Error> {
+    pub(super) fn parse_instant(context: &RequestContext) -> Result<Self, Error> {
         // Instant responses have no field for exemplars.
-        Ok(Self { exemplars: Some(0), ..Self::read(context, instant_grid(context)?)? })
+        Ok(Self { exemplars: Some(0), ..Self::parse_with_grid(context, instant_grid(context)?)? })
     }
 
-    fn read(context: &RequestContext, grid: StepGrid) -> Result<Self, Error> {
+    fn parse_with_grid(context: &RequestContext, grid: StepGrid) -> Result<Self, Error> {
         let params = &context.params;
-        let query = tricord_traceql::parse(text(context)).map_err(wrong_query)?;
-        let is_weighed = query.is_weighed();
+        let query = tricord_traceql::parse(query_text(context)).map_err(invalid_query)?;
+        let extrapolate = query.is_weighed();
         let series: Series = match query.body {
             Body::Series(series) => series,
             Body::Spans(_) => {
-                let message =
-                    "the query finds spans: put a function behind it, such as `| rate()`, to get series";
+                let message = "not a metrics query; append a metrics function such as `| rate()`";
                 return Err(Error::BadData(message.to_owned()));
             }
         };
         let hint = query.hints.iter().find(|(name, _)| name == "exemplars").map(|(_, value)| value);
         let exemplars = match (hint, params.get("exemplars").parse::<u32>()) {
             (Some(Value::Bool(false)), _) => Some(0),
-            (Some(Value::Int(wanted)), _) => Some((*wanted).clamp(0, MAX_EXEMPLARS) as u32),
-            (_, Ok(wanted @ 1..)) => Some(wanted.min(MAX_EXEMPLARS as u32)),
+            (Some(Value::Int(count)), _) => Some((*count).clamp(0, MAX_EXEMPLARS) as u32),
+            (_, Ok(count @ 1..)) => Some(count.min(MAX_EXEMPLARS as u32)),
             // As in Tempo, 0 means unset: gRPC cannot distinguish the two.
             _ => None,
         };
@@ -73,31 +72,35 @@ impl MetricsQuery {
             0 => usize::MAX,
             count => usize::try_from(count).unwrap_or(usize::MAX),
         };
-        Ok(Self { series, grid, exemplars, is_weighed, max_series })
+        Ok(Self { series, grid, exemplars, extrapolate, max_series })
     }
 
     /// Runs the query and returns at most `maxSeries` series.
-    pub(super) async fn run(&self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<Line>, Error> {
-        let mut found = queries.series(&self.series, self.grid, self.exemplars, self.is_weighed).await?;
-        found.items.truncate(self.max_series);
-        Ok(found)
+    pub(super) async fn run(
+        &self,
+        executor: &TraceQueryExecutor<'_>,
+    ) -> Result<PartialList<TimeSeries>, Error> {
+        let mut result =
+            executor.evaluate_metrics(&self.series, self.grid, self.exemplars, self.extrapolate).await?;
+        result.items.truncate(self.max_series);
+        Ok(result)
     }
 }
 
 /// Returns the grid of an instant query: one step that covers the entire time range.
 pub(super) fn instant_grid(context: &RequestContext) -> Result<StepGrid, Error> {
-    let (start_ns, end_ns) = range(context)?;
+    let (start_ns, end_ns) = parse_time_range(context)?;
     Ok(StepGrid::with_points(end_ns, end_ns - start_ns, 1))
 }
 
 /// Returns the grid of a range query.
 pub(super) fn range_grid(context: &RequestContext) -> Result<StepGrid, Error> {
-    let (start_ns, end_ns) = range(context)?;
-    Ok(StepGrid::covering(start_ns, end_ns, step(context, end_ns - start_ns)?))
+    let (start_ns, end_ns) = parse_time_range(context)?;
+    Ok(StepGrid::covering(start_ns, end_ns, parse_step_ns(context, end_ns - start_ns)?))
 }
 
 /// Returns the parameter `q`, or `query` if `q` is empty.
-pub(super) fn text(context: &RequestContext) -> &str {
+pub(super) fn query_text(context: &RequestContext) -> &str {
     let params = &context.params;
     if params.get("q").is_empty() { params.get("query") } else { params.get("q") }
 }
@@ -106,102 +109,108 @@ pub(super) fn text(context: &RequestContext) -> &str {
 pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let render = |grid: &StepGrid, line: &Line| render::series(&messages::series(grid, line));
-    let answer = async { answer(&proxy, &context, MetricsQuery::range(&context)?, &render).await };
-    Ok(proxy.observe("trace", answer).await?)
+) -> Result<ApiResponse, TempoError> {
+    let render = |grid: &StepGrid, line: &TimeSeries| render::series_json(&messages::to_series(grid, line));
+    let handler = async { execute(&proxy, &context, MetricsQuery::parse_range(&context)?, &render).await };
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 /// `GET /api/metrics/query`
 pub(super) async fn query(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let render = |_: &StepGrid, line: &Line| render::instant(&messages::instant(line));
-    let answer = async { answer(&proxy, &context, MetricsQuery::instant(&context)?, &render).await };
-    Ok(proxy.observe("trace", answer).await?)
+) -> Result<ApiResponse, TempoError> {
+    let render =
+        |_: &StepGrid, line: &TimeSeries| render::instant_series_json(&messages::to_instant_series(line));
+    let handler = async { execute(&proxy, &context, MetricsQuery::parse_instant(&context)?, &render).await };
+    Ok(proxy.observe("trace", handler).await?)
 }
 
-async fn answer(
+async fn execute(
     proxy: &Proxy,
     context: &RequestContext,
     query: MetricsQuery,
-    render: &(dyn Fn(&StepGrid, &Line) -> Json + Sync),
+    render: &(dyn Fn(&StepGrid, &TimeSeries) -> Json + Sync),
 ) -> Result<ApiResponse, Error> {
-    let queries = proxy.span_queries(context).await?;
-    let found = query.run(&queries).await?;
-    let lines: Vec<Json> = found.items.iter().map(|line| render(&query.grid, line)).collect();
-    let lines = list(lines, |out, line| out.extend_from_slice(line.to_string().as_bytes()));
-    let message = queries.estimate().map(|text| format!(",\"message\":{}", Json::from(text)));
-    let end = whole(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
-    let body = chain(whole(b"{\"series\":".to_vec()), chain(lines, end));
-    Ok(ApiResponse::parts("application/json", body).with_missing_shards(found.missing).holding(queries))
+    let executor = proxy.start_trace_query(context).await?;
+    let result = query.run(&executor).await?;
+    let lines: Vec<Json> = result.items.iter().map(|line| render(&query.grid, line)).collect();
+    let lines = array_writer(lines, |out, line| out.extend_from_slice(line.to_string().as_bytes()));
+    let message = executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)));
+    let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
+    let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(lines, end));
+    Ok(ApiResponse::streamed("application/json", body)
+        .with_missing_shards(result.missing)
+        .with_resources(executor))
 }
 
 /// Parses the parameter `name` as Unix seconds, Unix nanoseconds or RFC 3339.
-fn moment(name: &str, text: &str) -> Result<i64, Error> {
-    let wrong = || Error::parameter(name, format!("cannot parse {text:?} to a valid timestamp"));
-    let whole = text.parse::<i64>().ok();
+fn parse_timestamp_ns(name: &str, text: &str) -> Result<i64, Error> {
+    let invalid = || Error::invalid_parameter(name, format!("cannot parse {text:?} to a valid timestamp"));
+    let integer = text.parse::<i64>().ok();
     // Seconds have ten digits until the year 2286.
-    if let Some(nanos) = whole.filter(|number| *number > 1_000_000_000_000_000) {
+    if let Some(nanos) = integer.filter(|number| *number > 1_000_000_000_000_000) {
         return Ok(nanos);
     }
     let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.abs() < 9e9);
-    let nanos = whole.and_then(|seconds| seconds.checked_mul(SECOND_NS));
+    let nanos = integer.and_then(|seconds| seconds.checked_mul(NANOS_PER_SECOND));
     let nanos = nanos.or_else(|| seconds.map(|seconds| (seconds * 1e9) as i64));
-    let nanos = nanos.or_else(|| i64::try_from(rfc3339(text)?.as_nanosecond()).ok());
-    nanos.ok_or_else(wrong)
+    let nanos = nanos.or_else(|| i64::try_from(parse_rfc3339(text)?.as_nanosecond()).ok());
+    nanos.ok_or_else(invalid)
 }
 
 /// Parses the parameter `name` as seconds, as a Go duration (`0.5s`) or as a Prometheus duration (`1y`).
 fn parse_duration_ns(name: &str, text: &str) -> Result<i64, Error> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.abs() < 9e9);
-    if let Some(nanos) = seconds.map(|seconds| (seconds * 1e9).round() as i64).or_else(|| read_duration(text))
+    if let Some(nanos) =
+        seconds.map(|seconds| (seconds * 1e9).round() as i64).or_else(|| parse_duration_literal(text))
     {
         return Ok(nanos);
     }
-    parse_duration(text).map(|ms| ms.saturating_mul(1_000_000)).map_err(|why| Error::parameter(name, why))
+    parse_duration(text)
+        .map(|ms| ms.saturating_mul(1_000_000))
+        .map_err(|reason| Error::invalid_parameter(name, reason))
 }
 
-fn range(context: &RequestContext) -> Result<(i64, i64), Error> {
+fn parse_time_range(context: &RequestContext) -> Result<(i64, i64), Error> {
     let params = &context.params;
     let end_ns = match params.get("end") {
         "" => context.now_ms.saturating_mul(1_000_000),
-        text => moment("end", text)?,
+        text => parse_timestamp_ns("end", text)?,
     };
     let start_ns = match (params.get("start"), params.get("since")) {
         ("", "") => end_ns.saturating_sub(DEFAULT_RANGE_NS),
         ("", since) => end_ns.saturating_sub(parse_duration_ns("since", since)?),
-        (text, _) => moment("start", text)?,
+        (text, _) => parse_timestamp_ns("start", text)?,
     };
     match start_ns < end_ns {
         true => Ok((start_ns, end_ns)),
-        false => Err(Error::parameter("end", "end must be after start")),
+        false => Err(Error::invalid_parameter("end", "end must be after start")),
     }
 }
 
 /// Parses `step`. The default is a round duration that yields about 240 points.
-fn step(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
+fn parse_step_ns(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
     let text = context.params.get("step");
     if text.is_empty() {
-        let units = [3600, 300, 60, 15, 5, 1].map(|seconds| seconds * SECOND_NS);
-        let wanted = range_ns / 240;
-        let unit = match units.into_iter().find(|unit| *unit <= wanted) {
+        let units = [3600, 300, 60, 15, 5, 1].map(|seconds| seconds * NANOS_PER_SECOND);
+        let target_step_ns = range_ns / 240;
+        let unit = match units.into_iter().find(|unit| *unit <= target_step_ns) {
             Some(unit) => unit,
-            None if range_ns >= 60 * SECOND_NS => return Ok(SECOND_NS),
-            None => SECOND_NS / 20,
+            None if range_ns >= 60 * NANOS_PER_SECOND => return Ok(NANOS_PER_SECOND),
+            None => NANOS_PER_SECOND / 20,
         };
-        return Ok((wanted / unit * unit).max(unit));
+        return Ok((target_step_ns / unit * unit).max(unit));
     }
     // Timestamps in responses have millisecond resolution.
-    let (step_ns, least_ns) = (parse_duration_ns("step", text)?, (range_ns / MAX_POINTS).max(1_000_000));
-    match step_ns >= least_ns {
+    let (step_ns, min_step_ns) = (parse_duration_ns("step", text)?, (range_ns / MAX_POINTS).max(1_000_000));
+    match step_ns >= min_step_ns {
         true => Ok(step_ns),
         false => {
-            let least = duration_text(least_ns);
-            Err(Error::parameter(
+            let min_step = format_duration(min_step_ns);
+            Err(Error::invalid_parameter(
                 "step",
-                format!("it must be {least} or more, as a series has at most {MAX_POINTS} points"),
+                format!("must be at least {min_step}, because a series is limited to {MAX_POINTS} points"),
             ))
         }
     }
@@ -210,12 +219,17 @@ fn step(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::Origin;
-    use crate::api::params::Params;
+    use crate::api::context::GrafanaOrigin;
+    use crate::api::params::RequestParams;
 
     fn context(text: &str) -> RequestContext {
-        let params = Params::parse(&[text.as_bytes()]);
-        RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: 3_600_000 }
+        let params = RequestParams::parse(&[text.as_bytes()]);
+        RequestContext {
+            tenants: Default::default(),
+            params,
+            origin: GrafanaOrigin::default(),
+            now_ms: 3_600_000,
+        }
     }
 
     #[test]
@@ -231,8 +245,8 @@ mod tests {
             (" with(exemplars=false)&exemplars=5", Some(0)),
         ] {
             let context = context(&format!("q={{}} | rate(){suffix}"));
-            assert_eq!(MetricsQuery::range(&context).unwrap().exemplars, expected, "{suffix}");
-            assert_eq!(MetricsQuery::instant(&context).unwrap().exemplars, Some(0), "{suffix}");
+            assert_eq!(MetricsQuery::parse_range(&context).unwrap().exemplars, expected, "{suffix}");
+            assert_eq!(MetricsQuery::parse_instant(&context).unwrap().exemplars, Some(0), "{suffix}");
         }
     }
 

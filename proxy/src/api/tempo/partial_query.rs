@@ -33,7 +33,7 @@ pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
 }
 
 fn starts_with_intrinsic(condition: &str) -> bool {
-    let operand = condition.split([' ', '=', '!', '<', '>']).find(|word| !word.is_empty());
+    let operand = condition.split([' ', '=', '!', '<', '>']).find(|token| !token.is_empty());
     matches!(operand.map(parse_attribute), Some(Ok(Attribute::Intrinsic(_))))
 }
 
@@ -43,7 +43,7 @@ fn split_conditions(body: &str) -> (Vec<(&str, &str)>, &str) {
     let mut conditions = Vec::new();
     let (mut operator, mut start, mut depth, mut quote) = ("&&", 0, 0usize, None);
     let mut chars = body.char_indices().peekable();
-    while let Some((at, c)) = chars.next() {
+    while let Some((offset, c)) = chars.next() {
         match (quote, c) {
             (Some('"'), '\\') => _ = chars.next(),
             (Some(open), _) if c == open => quote = None,
@@ -51,13 +51,13 @@ fn split_conditions(body: &str) -> (Vec<(&str, &str)>, &str) {
             (None, '(') => depth += 1,
             (None, ')') => depth = depth.saturating_sub(1),
             (None, '}') => {
-                conditions.push((operator, &body[start..at]));
-                return (conditions, &body[at + 1..]);
+                conditions.push((operator, &body[start..offset]));
+                return (conditions, &body[offset + 1..]);
             }
             (None, '&' | '|') if depth == 0 => {
-                conditions.push((operator, &body[start..at]));
+                conditions.push((operator, &body[start..offset]));
                 // The second character of the operator may not be typed yet.
-                start = chars.next_if(|(_, next)| *next == c).map_or(at, |(second, _)| second) + 1;
+                start = chars.next_if(|(_, next)| *next == c).map_or(offset, |(second, _)| second) + 1;
                 operator = if c == '&' { "&&" } else { "||" };
             }
             _ => {}

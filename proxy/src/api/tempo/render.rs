@@ -5,24 +5,24 @@ use serde_json::{Map, Value, json};
 use tricord_fragment::trace::TraceSummary;
 
 use super::messages::{self, pb};
-use crate::outgoing::{Parts, chain, list, whole};
+use crate::outgoing::{BodyWriter, array_writer, bytes_writer, chain};
 
 /// Returns a writer that renders search results one trace at a time.
-pub(super) fn search(traces: Vec<TraceSummary>) -> Parts {
-    let write = |out: &mut Vec<u8>, found: TraceSummary| {
+pub(super) fn search_response(traces: Vec<TraceSummary>) -> BodyWriter {
+    let write = |out: &mut Vec<u8>, summary: TraceSummary| {
         // Writing a value to memory cannot fail.
-        let _ = serde_json::to_writer(out, &trace(&messages::trace(&found)));
+        let _ = serde_json::to_writer(out, &trace_json(&messages::to_trace(&summary)));
     };
     let end = b",\"metrics\":{}}".to_vec();
-    chain(whole(b"{\"traces\":".to_vec()), chain(list(traces, write), whole(end)))
+    chain(bytes_writer(b"{\"traces\":".to_vec()), chain(array_writer(traces, write), bytes_writer(end)))
 }
 
-fn trace(trace: &pb::Trace) -> Value {
-    let sets: Vec<Value> = trace.span_sets.iter().map(set).collect();
+fn trace_json(trace: &pb::Trace) -> Value {
+    let sets: Vec<Value> = trace.span_sets.iter().map(span_set_json).collect();
     let stats = trace.service_stats.iter().map(|(name, stats)| {
         (name.clone(), json!({ "spanCount": stats.span_count, "errorCount": stats.error_count }))
     });
-    let mut answer = json!({
+    let mut object = json!({
         "traceID": trace.trace_id,
         "rootServiceName": trace.root_service_name,
         "rootTraceName": trace.root_trace_name,
@@ -32,71 +32,71 @@ fn trace(trace: &pb::Trace) -> Value {
     });
     // If `spanSet` is present, Grafana shows only that set.
     if let [set] = sets.as_slice() {
-        answer["spanSet"] = set.clone();
+        object["spanSet"] = set.clone();
     }
-    answer["spanSets"] = sets.into();
-    answer
+    object["spanSets"] = sets.into();
+    object
 }
 
-fn set(found: &pb::SpanSet) -> Value {
-    let spans: Vec<Value> = found.spans.iter().map(span).collect();
-    let mut set = json!({ "spans": spans, "matched": found.matched });
-    if !found.attributes.is_empty() {
-        set["attributes"] = key_values(&found.attributes);
+fn span_set_json(span_set: &pb::SpanSet) -> Value {
+    let spans: Vec<Value> = span_set.spans.iter().map(span_json).collect();
+    let mut set = json!({ "spans": spans, "matched": span_set.matched });
+    if !span_set.attributes.is_empty() {
+        set["attributes"] = attributes_json(&span_set.attributes);
     }
     set
 }
 
-fn span(span: &pb::Span) -> Value {
+fn span_json(span: &pb::Span) -> Value {
     json!({
         "spanID": span.span_id,
         "name": span.name,
         "startTimeUnixNano": span.start_time_unix_nano.to_string(),
         "durationNanos": span.duration_nanos.to_string(),
-        "attributes": key_values(&span.attributes),
+        "attributes": attributes_json(&span.attributes),
     })
 }
 
-fn key_values(pairs: &[KeyValue]) -> Value {
-    pairs.iter().map(|pair| with_whole_numbers(json!(pair))).collect()
+fn attributes_json(pairs: &[KeyValue]) -> Value {
+    pairs.iter().map(|pair| normalize_integers(json!(pair))).collect()
 }
 
 /// Converts floats without a fraction to integers, so that they are printed as in Go.
-fn with_whole_numbers(value: Value) -> Value {
+fn normalize_integers(value: Value) -> Value {
     match value {
         Value::Number(number) if number.is_f64() => {
-            let whole = number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < 9e18);
-            whole.map_or(Value::Number(number), |number| json!(number as i64))
+            let integer = number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() < 9e18);
+            integer.map_or(Value::Number(number), |number| json!(number as i64))
         }
-        Value::Object(map) => map.into_iter().map(|(key, value)| (key, with_whole_numbers(value))).collect(),
-        Value::Array(list) => list.into_iter().map(with_whole_numbers).collect(),
+        Value::Object(map) => map.into_iter().map(|(key, value)| (key, normalize_integers(value))).collect(),
+        Value::Array(list) => list.into_iter().map(normalize_integers).collect(),
         value => value,
     }
 }
 
 /// Renders a series of a range query.
-pub(super) fn series(series: &pb::Series) -> Value {
+pub(super) fn series_json(series: &pb::Series) -> Value {
     let samples = series
         .samples
         .iter()
         .map(|sample| json!({ "timestampMs": sample.timestamp_ms.to_string(), "value": sample.value }));
-    let mut answer =
-        json!({ "labels": key_values(&series.labels), "samples": samples.collect::<Vec<Value>>() });
+    let mut object =
+        json!({ "labels": attributes_json(&series.labels), "samples": samples.collect::<Vec<Value>>() });
     if !series.exemplars.is_empty() {
         let exemplar = |exemplar: &pb::Exemplar| {
             json!({
-                "labels": key_values(&exemplar.labels), "value": exemplar.value,
+                "labels": attributes_json(&exemplar.labels), "value": exemplar.value,
                 "timestampMs": exemplar.timestamp_ms.to_string(),
             })
         };
-        answer["exemplars"] = series.exemplars.iter().map(exemplar).collect();
+        object["exemplars"] = series.exemplars.iter().map(exemplar).collect();
     }
-    answer
+    object
 }
 
 /// Renders a series of an instant query.
-pub(super) fn instant(series: &pb::InstantSeries) -> Value {
-    json!({ "labels": key_values(&series.labels), "value": series.value })
+pub(super) fn instant_series_json(series: &pb::InstantSeries) -> Value {
+    json!({ "labels": attributes_json(&series.labels), "value": series.value })
 }
 
 #[cfg(test)]
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_have_exactly_the_fields_that_readers_know() {
+    fn search_results_have_exactly_tempos_fields() {
         let value = Some(AnyValue { value: Some(Any::IntValue(500)) });
         let attribute = KeyValue { key: "http.status_code".into(), value, ..KeyValue::default() };
         let matched = MatchedSpan {
@@ -118,7 +118,7 @@ mod tests {
             duration_ns: 2_000_000,
             attributes: vec![attribute.encode_to_vec()],
         };
-        let found = TraceSummary {
+        let summary = TraceSummary {
             trace_id: [0xab; 16],
             root_service: "shop".into(),
             root_name: "checkout".into(),
@@ -140,13 +140,13 @@ mod tests {
             }],
             "matched": 4,
         });
-        let read = |found: TraceSummary| -> Value {
-            let (mut parts, mut out) = (search(vec![found]), Vec::new());
-            while parts(&mut out).unwrap() {}
+        let render = |summary: TraceSummary| -> Value {
+            let (mut writer, mut out) = (search_response(vec![summary]), Vec::new());
+            while writer(&mut out).unwrap() {}
             serde_json::from_slice(&out).unwrap()
         };
         assert_eq!(
-            read(found),
+            render(summary),
             json!({
                 "traces": [{
                     "traceID": "abababababababababababababababab", "rootServiceName": "shop",
@@ -157,6 +157,9 @@ mod tests {
                 "metrics": {},
             })
         );
-        assert_eq!(read(TraceSummary::default())["traces"][0]["rootServiceName"], messages::NO_ROOT);
+        assert_eq!(
+            render(TraceSummary::default())["traces"][0]["rootServiceName"],
+            messages::MISSING_ROOT_PLACEHOLDER
+        );
     }
 }

@@ -3,13 +3,13 @@
 use axum::extract::State;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::Search;
+use tricord_proxy_engine::traceql::TraceSearchRequest;
 use tricord_traceql::ast::{Body, Stage};
-use tricord_traceql::value::read_duration;
+use tricord_traceql::value::parse_duration_literal;
 
-use super::error::{Failure, wrong_query};
-use super::legacy_tags::legacy_tags;
-use super::params::time_range;
+use super::error::{TempoError, invalid_query};
+use super::legacy_tags::parse_legacy_tags;
+use super::params::parse_time_range;
 use super::render;
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
@@ -24,41 +24,43 @@ const DEFAULT_SPANS_PER_SET: u64 = 3;
 pub(super) async fn search(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let search = read(&context)?;
-        let queries = proxy.span_queries(&context).await?;
-        let found = search.run(&queries).await?;
-        let answer = ApiResponse::parts("application/json", render::search(found.items));
-        Ok(answer.with_missing_shards(found.missing).holding(queries))
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let search = parse_search(&context)?;
+        let executor = proxy.start_trace_query(&context).await?;
+        let result = search.run(&executor).await?;
+        let response = ApiResponse::streamed("application/json", render::search_response(result.items));
+        Ok(response.with_missing_shards(result.missing).with_resources(executor))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 /// Parses a query and returns the stages that select spans. For a metrics query, these are the stages before
 /// the metrics function.
-fn spans(text: &str) -> Result<Vec<Stage>, Error> {
-    match tricord_traceql::parse(text).map_err(wrong_query)?.body {
+fn parse_span_stages(text: &str) -> Result<Vec<Stage>, Error> {
+    match tricord_traceql::parse(text).map_err(invalid_query)?.body {
         Body::Spans(stages) => Ok(stages),
         Body::Series(series) => match series.metrics().as_slice() {
             [metric] => Ok(metric.spans.clone()),
-            _ => Err(Error::BadData("a search takes spans, not series".to_owned())),
+            _ => Err(Error::BadData(
+                "cannot search with a query that combines several metrics; use a span query".to_owned(),
+            )),
         },
     }
 }
 
 /// Builds the search that data nodes run for `stages`.
-pub(super) fn query(context: &RequestContext, stages: &[Stage]) -> Result<TraceqlSearch, Error> {
-    let ((start_ns, end_ns), (limit, spans_per_set)) = (time_range(context)?, counts(context)?);
+pub(super) fn traceql_search(context: &RequestContext, stages: &[Stage]) -> Result<TraceqlSearch, Error> {
+    let ((start_ns, end_ns), (limit, spans_per_set)) = (parse_time_range(context)?, parse_limits(context)?);
     let query = stages.iter().map(Stage::to_string).collect::<Vec<_>>().join(" | ");
     Ok(TraceqlSearch { query, start_ns, end_ns, limit, spans_per_set })
 }
 
 /// Returns the maximum number of traces (`limit`) and of spans per span set (`spss`).
-fn counts(context: &RequestContext) -> Result<(u32, u32), Error> {
-    let count = |name: &str, default: u64, most: u64| match context.params.count(name)? {
+fn parse_limits(context: &RequestContext) -> Result<(u32, u32), Error> {
+    let count = |name: &str, default: u64, max: u64| match context.params.count(name)? {
         0 => Ok(default),
-        count if count > most => Err(Error::parameter(name, format!("at most {most} are allowed"))),
+        count if count > max => Err(Error::invalid_parameter(name, format!("must be at most {max}"))),
         count => Ok(count),
     };
     let limit = count("limit", DEFAULT_LIMIT, MAX_TRACES)? as u32;
@@ -66,29 +68,35 @@ fn counts(context: &RequestContext) -> Result<(u32, u32), Error> {
 }
 
 /// Parses the parameters of a search.
-pub(super) fn read(context: &RequestContext) -> Result<Search, Error> {
+pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchRequest, Error> {
     let params = &context.params;
-    let older = ["tags", "minDuration", "maxDuration"];
-    if older.iter().all(|name| params.get(name).is_empty()) {
-        return Ok(Search::Traceql(query(context, &spans(params.get("q"))?)?));
+    let legacy_params = ["tags", "minDuration", "maxDuration"];
+    if legacy_params.iter().all(|name| params.get(name).is_empty()) {
+        return Ok(TraceSearchRequest::Traceql(traceql_search(
+            context,
+            &parse_span_stages(params.get("q"))?,
+        )?));
     }
-    let ((start_ns, end_ns), (limit, spans_per_trace)) = (time_range(context)?, counts(context)?);
+    let ((start_ns, end_ns), (limit, spans_per_trace)) = (parse_time_range(context)?, parse_limits(context)?);
     if !params.get("q").is_empty() {
-        return Err(Error::BadData(format!("q goes without {}: put all of it into q", older.join(", "))));
+        return Err(Error::BadData(format!(
+            "q cannot be combined with {}; move all conditions into q",
+            legacy_params.join(", ")
+        )));
     }
     let duration = |name: &str| match params.get(name) {
         "" => Ok(0),
-        text => match read_duration(text) {
+        text => match parse_duration_literal(text) {
             Some(nanos) => Ok(nanos as u64),
-            None => Err(Error::parameter(name, "give a duration such as 100ms")),
+            None => Err(Error::invalid_parameter(name, "expected a duration such as 100ms")),
         },
     };
     let (min_trace_ns, max_trace_ns) = (duration("minDuration")?, duration("maxDuration")?);
     if max_trace_ns > 0 && min_trace_ns > max_trace_ns {
-        return Err(Error::parameter("maxDuration", "must not be less than minDuration"));
+        return Err(Error::invalid_parameter("maxDuration", "must not be less than minDuration"));
     }
-    Ok(Search::Older(SearchQuery {
-        conditions: legacy_tags(params.get("tags"))?,
+    Ok(TraceSearchRequest::Legacy(SearchQuery {
+        conditions: parse_legacy_tags(params.get("tags"))?,
         start_ns,
         end_ns,
         min_trace_ns,
@@ -102,31 +110,37 @@ pub(super) fn read(context: &RequestContext) -> Result<Search, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::Origin;
-    use crate::api::params::Params;
+    use crate::api::context::GrafanaOrigin;
+    use crate::api::params::RequestParams;
     use crate::http_status::HttpStatus;
 
-    fn ask(text: &str) -> Result<Search, Error> {
-        let params = Params::parse(&[text.as_bytes()]);
-        read(&RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: 0 })
+    fn parse(text: &str) -> Result<TraceSearchRequest, Error> {
+        let params = RequestParams::parse(&[text.as_bytes()]);
+        parse_search(&RequestContext {
+            tenants: Default::default(),
+            params,
+            origin: GrafanaOrigin::default(),
+            now_ms: 0,
+        })
     }
 
     #[test]
-    fn parameters_become_a_query() {
-        let Search::Traceql(found) = ask("q=%7Bname%3D%22a%22%7D&limit=7&spss=2&start=10&end=20").unwrap()
+    fn parses_and_validates_search_parameters() {
+        let TraceSearchRequest::Traceql(search) =
+            parse("q=%7Bname%3D%22a%22%7D&limit=7&spss=2&start=10&end=20").unwrap()
         else {
-            panic!("it is TraceQL");
+            panic!("expected a TraceQL search");
         };
-        assert_eq!((found.limit, found.spans_per_set, found.query.as_str()), (7, 2, "{ name = \"a\" }"));
-        assert_eq!((found.start_ns, found.end_ns), (10_000_000_000, 20_999_999_999));
-        let Search::Older(older) =
-            ask("tags=service.name%3Dshop%20name%3Da&minDuration=100ms&maxDuration=1s").unwrap()
+        assert_eq!((search.limit, search.spans_per_set, search.query.as_str()), (7, 2, "{ name = \"a\" }"));
+        assert_eq!((search.start_ns, search.end_ns), (10_000_000_000, 20_999_999_999));
+        let TraceSearchRequest::Legacy(legacy) =
+            parse("tags=service.name%3Dshop%20name%3Da&minDuration=100ms&maxDuration=1s").unwrap()
         else {
-            panic!("it has tags");
+            panic!("expected a legacy search");
         };
-        assert_eq!((older.conditions.len(), older.limit, older.spans_per_trace), (2, 20, 3));
-        assert_eq!((older.min_trace_ns, older.max_trace_ns), (100_000_000, 1_000_000_000));
-        for wrong in [
+        assert_eq!((legacy.conditions.len(), legacy.limit, legacy.spans_per_trace), (2, 20, 3));
+        assert_eq!((legacy.min_trace_ns, legacy.max_trace_ns), (100_000_000, 1_000_000_000));
+        for invalid in [
             "limit=x",
             "limit=10001",
             "minDuration=long",
@@ -136,7 +150,7 @@ mod tests {
             "tags=a",
             "q=%7B%7D&tags=a=b",
         ] {
-            assert_eq!(ask(wrong).unwrap_err().kind().status(), 400, "{wrong}");
+            assert_eq!(parse(invalid).unwrap_err().kind().status(), 400, "{invalid}");
         }
     }
 }

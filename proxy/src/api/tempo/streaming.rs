@@ -7,44 +7,44 @@ use prost::Message;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::{MissingShard, missing_text};
-use tricord_proxy_engine::traceql::{IncrementalSearch, Search};
+use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
+use tricord_proxy_engine::traceql::{IncrementalSearch, TraceSearchRequest};
 
 use super::messages::{self, pb};
 use super::metrics::MetricsQuery;
 use super::{search, tags};
 use crate::api::context::RequestContext;
-use crate::api::grpc::{self, MAX_MESSAGE_BYTES, Messages, Outbox, parts};
+use crate::api::grpc::{self, MAX_MESSAGE_BYTES, MessageStream, ResponseSender, split_into_batches};
 use crate::state::Proxy;
 use pb::streaming_querier_server::{StreamingQuerier, StreamingQuerierServer};
 
 /// Returns the service's route. The path has no prefix, because gRPC clients use only the host and port of a
 /// URL.
 pub(in crate::api) fn route(proxy: &Proxy) -> axum::Router {
-    let service = StreamingQuerierServer::new(Streaming(proxy.clone()))
+    let service = StreamingQuerierServer::new(StreamingQuerierService(proxy.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .accept_compressed(CompressionEncoding::Zstd);
     grpc::route(service)
 }
 
-struct Streaming(Proxy);
+struct StreamingQuerierService(Proxy);
 
 /// Formats a number as a parameter value. 0 means unset.
-fn number(number: u64) -> String {
+fn number_param(number: u64) -> String {
     if number == 0 { String::new() } else { number.to_string() }
 }
 
 /// Formats a duration as a parameter value in seconds. 0 means unset.
-fn seconds(nanos: u64) -> String {
+fn seconds_param(nanos: u64) -> String {
     if nanos == 0 { String::new() } else { (nanos as f64 / 1e9).to_string() }
 }
 
-fn milliseconds(ms: u32) -> String {
+fn milliseconds_param(ms: u32) -> String {
     if ms == 0 { String::new() } else { format!("{ms}ms") }
 }
 
 /// Formats tags as the value of the `tags` parameter.
-fn logfmt<'a>(tags: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+fn logfmt_param<'a>(tags: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let pair = |(key, value): (&String, &String)| {
         format!("{key}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
     };
@@ -52,25 +52,25 @@ fn logfmt<'a>(tags: impl IntoIterator<Item = (&'a String, &'a String)>) -> Strin
 }
 
 fn tags_context(request: &Request<pb::TagsRequest>) -> Result<RequestContext, Status> {
-    let asked = request.get_ref();
+    let body = request.get_ref();
     let params = [
-        ("scope", asked.scope.clone()),
-        ("q", asked.query.clone()),
-        ("start", number(asked.start.into())),
-        ("end", number(asked.end.into())),
+        ("scope", body.scope.clone()),
+        ("q", body.query.clone()),
+        ("start", number_param(body.start.into())),
+        ("end", number_param(body.end.into())),
     ];
-    RequestContext::of_grpc(request.metadata(), params)
+    RequestContext::from_grpc(request.metadata(), params)
 }
 
 fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext, Status> {
-    let asked = request.get_ref();
+    let body = request.get_ref();
     let params = [
-        ("q", asked.query.clone()),
-        ("start", number(asked.start.into())),
-        ("end", number(asked.end.into())),
-        ("limit", number(asked.max_tag_values.into())),
+        ("q", body.query.clone()),
+        ("start", number_param(body.start.into())),
+        ("end", number_param(body.end.into())),
+        ("limit", number_param(body.max_tag_values.into())),
     ];
-    RequestContext::of_grpc(request.metadata(), params)
+    RequestContext::from_grpc(request.metadata(), params)
 }
 
 /// Returns the status and message of a metrics response. Missing shards take precedence over `estimate`, the
@@ -78,40 +78,40 @@ fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext
 fn completeness(missing: &[MissingShard], estimate: Option<&str>) -> (i32, String) {
     match missing.is_empty() {
         true => (pb::Status::Complete.into(), estimate.unwrap_or_default().to_owned()),
-        false => (pb::Status::Partial.into(), missing_text(missing)),
+        false => (pb::Status::Partial.into(), describe_missing(missing)),
     }
 }
 
-const ALL_DONE: Option<pb::Progress> = Some(pb::Progress { completed_jobs: 1, total_jobs: 1 });
+const COMPLETE_PROGRESS: Option<pb::Progress> = Some(pb::Progress { completed_jobs: 1, total_jobs: 1 });
 
 #[tonic::async_trait]
-impl StreamingQuerier for Streaming {
-    type SearchStream = Messages<pb::SearchResponse>;
-    type SearchTagsStream = Messages<pb::TagsResponse>;
-    type SearchTagsV2Stream = Messages<pb::ScopedTagsResponse>;
-    type SearchTagValuesStream = Messages<pb::ValuesResponse>;
-    type SearchTagValuesV2Stream = Messages<pb::TypedValuesResponse>;
-    type MetricsQueryRangeStream = Messages<pb::RangeResponse>;
-    type MetricsQueryInstantStream = Messages<pb::InstantResponse>;
+impl StreamingQuerier for StreamingQuerierService {
+    type SearchStream = MessageStream<pb::SearchResponse>;
+    type SearchTagsStream = MessageStream<pb::TagsResponse>;
+    type SearchTagsV2Stream = MessageStream<pb::ScopedTagsResponse>;
+    type SearchTagValuesStream = MessageStream<pb::ValuesResponse>;
+    type SearchTagValuesV2Stream = MessageStream<pb::TypedValuesResponse>;
+    type MetricsQueryRangeStream = MessageStream<pb::RangeResponse>;
+    type MetricsQueryInstantStream = MessageStream<pb::InstantResponse>;
 
     async fn search(
         &self,
         request: Request<pb::SearchRequest>,
     ) -> Result<Response<Self::SearchStream>, Status> {
-        let asked = request.get_ref();
+        let body = request.get_ref();
         let params = [
-            ("q", asked.query.clone()),
-            ("tags", logfmt(&asked.tags)),
-            ("minDuration", milliseconds(asked.min_duration_ms)),
-            ("maxDuration", milliseconds(asked.max_duration_ms)),
-            ("limit", number(asked.limit.into())),
-            ("spss", number(asked.spans_per_set.into())),
-            ("start", number(asked.start.into())),
-            ("end", number(asked.end.into())),
+            ("q", body.query.clone()),
+            ("tags", logfmt_param(&body.tags)),
+            ("minDuration", milliseconds_param(body.min_duration_ms)),
+            ("maxDuration", milliseconds_param(body.max_duration_ms)),
+            ("limit", number_param(body.limit.into())),
+            ("spss", number_param(body.spans_per_set.into())),
+            ("start", number_param(body.start.into())),
+            ("end", number_param(body.end.into())),
         ];
-        let (context, proxy) = (RequestContext::of_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let search = search::read(&context)?;
+        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let search = search::parse_search(&context)?;
             send_traces(&proxy, &context, search, &outbox).await
         }))
     }
@@ -121,9 +121,9 @@ impl StreamingQuerier for Streaming {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsStream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let (names, missing) = tags::names(&proxy, &context).await?;
-            for tag_names in parts(names, String::len) {
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let (names, missing) = tags::fetch_tag_names(&proxy, &context).await?;
+            for tag_names in split_into_batches(names, String::len) {
                 outbox.send(pb::TagsResponse { tag_names }).await?;
             }
             Ok(missing)
@@ -135,13 +135,13 @@ impl StreamingQuerier for Streaming {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsV2Stream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let (scopes, missing) = tags::scopes(&proxy, &context).await?;
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let (scopes, missing) = tags::fetch_tags_by_scope(&proxy, &context).await?;
             let scopes = scopes.into_iter().flat_map(|(name, tags)| {
-                let parts = parts(tags, String::len).into_iter();
+                let parts = split_into_batches(tags, String::len).into_iter();
                 parts.map(move |tags| pb::Scope { name: name.clone(), tags })
             });
-            for scopes in parts(scopes, Message::encoded_len) {
+            for scopes in split_into_batches(scopes, Message::encoded_len) {
                 outbox.send(pb::ScopedTagsResponse { scopes }).await?;
             }
             Ok(missing)
@@ -154,9 +154,9 @@ impl StreamingQuerier for Streaming {
     ) -> Result<Response<Self::SearchTagValuesStream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let (values, missing) = tags::plain_values(&proxy, &context, tag).await?;
-            for tag_values in parts(values, String::len) {
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let (values, missing) = tags::fetch_unscoped_values(&proxy, &context, tag).await?;
+            for tag_values in split_into_batches(values, String::len) {
                 outbox.send(pb::ValuesResponse { tag_values }).await?;
             }
             Ok(missing)
@@ -169,13 +169,13 @@ impl StreamingQuerier for Streaming {
     ) -> Result<Response<Self::SearchTagValuesV2Stream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let found = tags::scoped_values(&proxy, &context, &tag).await?;
-            let values = found.items.into_iter().map(|(r#type, value)| pb::TypedValue { r#type, value });
-            for tag_values in parts(values, Message::encoded_len) {
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let result = tags::fetch_scoped_values(&proxy, &context, &tag).await?;
+            let values = result.items.into_iter().map(|(r#type, value)| pb::TypedValue { r#type, value });
+            for tag_values in split_into_batches(values, Message::encoded_len) {
                 outbox.send(pb::TypedValuesResponse { tag_values }).await?;
             }
-            Ok(found.missing)
+            Ok(result.missing)
         }))
     }
 
@@ -183,31 +183,33 @@ impl StreamingQuerier for Streaming {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::MetricsQueryRangeStream>, Status> {
-        let asked = request.get_ref();
+        let body = request.get_ref();
         let params = [
-            ("q", asked.query.clone()),
-            ("start", number(asked.start)),
-            ("end", number(asked.end)),
-            ("step", seconds(asked.step)),
-            ("exemplars", asked.exemplars.to_string()),
-            ("maxSeries", number(asked.max_series.into())),
+            ("q", body.query.clone()),
+            ("start", number_param(body.start)),
+            ("end", number_param(body.end)),
+            ("step", seconds_param(body.step)),
+            ("exemplars", body.exemplars.to_string()),
+            ("maxSeries", number_param(body.max_series.into())),
         ];
-        let (context, proxy) = (RequestContext::of_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let query = MetricsQuery::range(&context)?;
-            let queries = proxy.span_queries(&context).await?;
-            let found = query.run(&queries).await?;
-            let estimate = queries.estimate();
-            let _memory = queries.into_memory();
-            let (status, message) = completeness(&found.missing, estimate);
-            let series = found.items.iter().map(|line| messages::series(&query.grid, line));
+        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let query = MetricsQuery::parse_range(&context)?;
+            let executor = proxy.start_trace_query(&context).await?;
+            let result = query.run(&executor).await?;
+            let estimate = executor.extrapolation_notice();
+            let _memory = executor.into_memory();
+            let (status, message) = completeness(&result.missing, estimate);
+            let series = result.items.iter().map(|line| messages::to_series(&query.grid, line));
             // Clients merge the series of successive messages, but never replace a value that they already
             // have.
-            for series in parts(series, Message::encoded_len) {
+            for series in split_into_batches(series, Message::encoded_len) {
                 let message = message.clone();
-                outbox.send(pb::RangeResponse { series, progress: ALL_DONE, status, message }).await?;
+                outbox
+                    .send(pb::RangeResponse { series, progress: COMPLETE_PROGRESS, status, message })
+                    .await?;
             }
-            Ok(found.missing)
+            Ok(result.missing)
         }))
     }
 
@@ -215,18 +217,19 @@ impl StreamingQuerier for Streaming {
         &self,
         request: Request<pb::InstantRequest>,
     ) -> Result<Response<Self::MetricsQueryInstantStream>, Status> {
-        let asked = request.get_ref();
-        let params = [("q", asked.query.clone()), ("start", number(asked.start)), ("end", number(asked.end))];
-        let (context, proxy) = (RequestContext::of_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::answer(&self.0, |outbox| async move {
-            let query = MetricsQuery::instant(&context)?;
-            let queries = proxy.span_queries(&context).await?;
-            let found = query.run(&queries).await?;
-            let estimate = queries.estimate();
-            let _memory = queries.into_memory();
-            let series = found.items.iter().map(messages::instant).collect();
-            outbox.send(instant_response(series, &found.missing, estimate)).await?;
-            Ok(found.missing)
+        let body = request.get_ref();
+        let params =
+            [("q", body.query.clone()), ("start", number_param(body.start)), ("end", number_param(body.end))];
+        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+            let query = MetricsQuery::parse_instant(&context)?;
+            let executor = proxy.start_trace_query(&context).await?;
+            let result = query.run(&executor).await?;
+            let estimate = executor.extrapolation_notice();
+            let _memory = executor.into_memory();
+            let series = result.items.iter().map(messages::to_instant_series).collect();
+            outbox.send(instant_response(series, &result.missing, estimate)).await?;
+            Ok(result.missing)
         }))
     }
 }
@@ -236,21 +239,21 @@ impl StreamingQuerier for Streaming {
 async fn send_traces(
     proxy: &Proxy,
     context: &RequestContext,
-    search: Search,
-    outbox: &Outbox<pb::SearchResponse>,
+    search: TraceSearchRequest,
+    outbox: &ResponseSender<pb::SearchResponse>,
 ) -> Result<Vec<MissingShard>, Error> {
     let now_ns = u64::try_from(context.now_ms).unwrap_or(0).saturating_mul(1_000_000);
     let (mut steps, mut missing) = (IncrementalSearch::new(search, now_ns), Vec::new());
     while let Some(step) = steps.next_step() {
-        let queries = proxy.span_queries(context).await?;
-        let found = step.run(&queries).await?;
-        let _memory = queries.into_memory();
-        missing.extend(found.missing);
-        let ready = steps.take(found.items);
+        let executor = proxy.start_trace_query(context).await?;
+        let result = step.run(&executor).await?;
+        let _memory = executor.into_memory();
+        missing.extend(result.missing);
+        let ready = steps.complete_step(result.items);
         let (completed_jobs, total_jobs) = steps.progress();
         let progress = Some(pb::Progress { completed_jobs, total_jobs });
-        let traces = ready.iter().map(|trace| fitting(messages::trace(trace)));
-        for traces in parts(traces, Message::encoded_len) {
+        let traces = ready.iter().map(|trace| truncate_to_message_limit(messages::to_trace(trace)));
+        for traces in split_into_batches(traces, Message::encoded_len) {
             outbox.send(pb::SearchResponse { traces, progress }).await?;
         }
     }
@@ -260,7 +263,7 @@ async fn send_traces(
 }
 
 /// Drops matched spans until the trace fits in one message. `matched` still reports the original count.
-fn fitting(mut trace: pb::Trace) -> pb::Trace {
+fn truncate_to_message_limit(mut trace: pb::Trace) -> pb::Trace {
     while trace.encoded_len() > MAX_MESSAGE_BYTES {
         let Some(longest) = trace.span_sets.iter_mut().max_by_key(|set| set.encoded_len()) else { break };
         if longest.spans.is_empty() {
@@ -279,21 +282,23 @@ fn instant_response(
     estimate: Option<&str>,
 ) -> pb::InstantResponse {
     let (mut status, mut message) = completeness(missing, estimate);
-    let (mut room, found) = (MAX_MESSAGE_BYTES, series.len());
+    let (mut remaining_bytes, total) = (MAX_MESSAGE_BYTES, series.len());
     let fits = |series: &pb::InstantSeries| {
         // Includes the field's tag and length prefix.
         let bytes = series.encoded_len() + 6;
-        let fits = bytes <= room;
-        room = room.saturating_sub(bytes);
+        let fits = bytes <= remaining_bytes;
+        remaining_bytes = remaining_bytes.saturating_sub(bytes);
         fits
     };
-    let fitting = series.iter().map(fits).take_while(|fits| *fits).count();
-    if fitting < found {
-        series.truncate(fitting);
+    let included = series.iter().map(fits).take_while(|fits| *fits).count();
+    if included < total {
+        series.truncate(included);
         status = pb::Status::Partial.into();
-        message = format!("the first {fitting} of {found} series: the others do not fit a message");
+        message = format!(
+            "returning the first {included} of {total} series; the rest exceed the message size limit"
+        );
     }
-    pb::InstantResponse { series, progress: ALL_DONE, status, message }
+    pb::InstantResponse { series, progress: COMPLETE_PROGRESS, status, message }
 }
 
 #[cfg(test)]
@@ -302,34 +307,40 @@ mod tests {
 
     use super::*;
 
-    fn labelled(bytes: usize) -> Vec<KeyValue> {
+    fn labels_with_size(bytes: usize) -> Vec<KeyValue> {
         vec![KeyValue { key: "x".repeat(bytes), ..KeyValue::default() }]
     }
 
     #[test]
-    fn messages_stay_below_what_clients_take() {
-        let span = pb::Span { attributes: labelled(50_000), ..pb::Span::default() };
+    fn truncates_messages_to_client_size_limit() {
+        let span = pb::Span { attributes: labels_with_size(50_000), ..pb::Span::default() };
         let set = |spans| pb::SpanSet { spans: vec![span.clone(); spans], matched: 500, attributes: vec![] };
         let small = pb::Trace { span_sets: vec![set(3)], ..pb::Trace::default() };
-        assert_eq!(fitting(small.clone()), small);
-        let large = fitting(pb::Trace { span_sets: vec![set(300), set(10)], ..pb::Trace::default() });
+        assert_eq!(truncate_to_message_limit(small.clone()), small);
+        let large = truncate_to_message_limit(pb::Trace {
+            span_sets: vec![set(300), set(10)],
+            ..pb::Trace::default()
+        });
         assert!(large.encoded_len() <= MAX_MESSAGE_BYTES && large.span_sets[0].spans.len() > 30);
         assert_eq!((large.span_sets[1].spans.len(), large.span_sets[0].matched), (10, 500));
 
-        let series = vec![pb::InstantSeries { labels: labelled(50_000), value: 1.0 }; 100];
-        let whole = instant_response(series[..50].to_vec(), &[], None);
-        assert_eq!((whole.series.len(), whole.status, whole.message.as_str()), (50, 0, ""));
-        let cut = instant_response(series, &[], None);
-        assert!(cut.encoded_len() < 4 << 20 && cut.series.len() > 70 && cut.status == 1);
-        assert!(cut.message.contains("of 100 series"), "{}", cut.message);
+        let series = vec![pb::InstantSeries { labels: labels_with_size(50_000), value: 1.0 }; 100];
+        let complete = instant_response(series[..50].to_vec(), &[], None);
+        assert_eq!((complete.series.len(), complete.status, complete.message.as_str()), (50, 0, ""));
+        let truncated = instant_response(series, &[], None);
+        assert!(truncated.encoded_len() < 4 << 20 && truncated.series.len() > 70 && truncated.status == 1);
+        assert!(truncated.message.contains("of 100 series"), "{}", truncated.message);
     }
 
     #[test]
-    fn fields_become_the_parameters_that_they_stand_for() {
+    fn converts_request_fields_to_http_parameters() {
         let tags = [("a".to_owned(), "b \"c\\".to_owned()), ("d".to_owned(), "e".to_owned())];
-        let text = logfmt(tags.iter().map(|(key, value)| (key, value)));
+        let text = logfmt_param(tags.iter().map(|(key, value)| (key, value)));
         assert_eq!(text, r#"a="b \"c\\" d="e""#);
-        assert_eq!(crate::api::tempo::legacy_tags::legacy_tags(&text).unwrap().len(), 2);
-        assert_eq!([seconds(15_000_000_000), seconds(50_000_000), seconds(0)], ["15", "0.05", ""]);
+        assert_eq!(crate::api::tempo::legacy_tags::parse_legacy_tags(&text).unwrap().len(), 2);
+        assert_eq!(
+            [seconds_param(15_000_000_000), seconds_param(50_000_000), seconds_param(0)],
+            ["15", "0.05", ""]
+        );
     }
 }

@@ -12,26 +12,27 @@ use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::{parse, parse_attribute};
 
-use super::error::{Failure, wrong_query};
-use super::params::time_range;
+use super::error::{TempoError, invalid_query};
+use super::params::parse_time_range;
 use super::partial_query;
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
 /// Default limit on the number of values per tag.
-const DEFAULT_VALUES: u64 = 1000;
+const DEFAULT_VALUE_LIMIT: u64 = 1000;
 /// Valid values of the `scope` parameter. `none` and the empty string select all scopes.
 const SCOPES: [&str; 8] = ["", "none", "span", "resource", "instrumentation", "event", "link", "intrinsic"];
 
 /// Returns the sorted names of the intrinsics that editors know. Omits Tricord's extensions, and the child
 /// count and nested set fields, which are not user-facing.
-fn intrinsics() -> Vec<String> {
-    let is_place = |field: Intrinsic| {
+fn intrinsic_names() -> Vec<String> {
+    let is_structural = |field: Intrinsic| {
         use Intrinsic::{ChildCount, NestedSetLeft, NestedSetParent, NestedSetRight};
         matches!(field, ChildCount | NestedSetLeft | NestedSetParent | NestedSetRight)
     };
-    let fields = Intrinsic::NAMES.iter().filter(|(field, ..)| !is_place(*field) && !field.is_extension());
+    let fields =
+        Intrinsic::NAMES.iter().filter(|(field, ..)| !is_structural(*field) && !field.is_extension());
     let names = fields.flat_map(|(_, first, second)| [*first, *second]).filter(|name| !name.is_empty());
     let mut names: Vec<String> = names.map(str::to_owned).collect();
     names.sort_unstable();
@@ -39,30 +40,30 @@ fn intrinsics() -> Vec<String> {
 }
 
 /// Returns the tag names grouped by scope, and the missing shards.
-pub(super) async fn scopes(
+pub(super) async fn fetch_tags_by_scope(
     proxy: &Proxy,
     context: &RequestContext,
 ) -> Result<(BTreeMap<String, Vec<String>>, Vec<MissingShard>), Error> {
-    let (start_ns, end_ns) = time_range(context)?;
-    let wanted = context.params.get("scope");
-    if !SCOPES.contains(&wanted) {
-        return Err(Error::parameter("scope", format!("it is one of {}", SCOPES[1..].join(", "))));
+    let (start_ns, end_ns) = parse_time_range(context)?;
+    let requested_scope = context.params.get("scope");
+    if !SCOPES.contains(&requested_scope) {
+        return Err(Error::invalid_parameter("scope", format!("must be one of {}", SCOPES[1..].join(", "))));
     }
     let mut scopes: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut missing = vec![];
-    if wanted != "intrinsic" {
+    if requested_scope != "intrinsic" {
         let attribute = String::new();
-        let query = narrowing(context.params.get("q"));
+        let query = span_filter(context.params.get("q"));
         let values = TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 };
-        let found = proxy.span_queries(context).await?.tag_pairs(values).await?;
-        missing = found.missing;
-        for (scope, tag) in found.items {
+        let result = proxy.start_trace_query(context).await?.list_tag_pairs(values).await?;
+        missing = result.missing;
+        for (scope, tag) in result.items {
             scopes.entry(scope).or_default().push(tag);
         }
     }
-    scopes.insert("intrinsic".to_owned(), intrinsics());
-    if !wanted.is_empty() && wanted != "none" {
-        scopes.retain(|scope, _| scope == wanted);
+    scopes.insert("intrinsic".to_owned(), intrinsic_names());
+    if !requested_scope.is_empty() && requested_scope != "none" {
+        scopes.retain(|scope, _| scope == requested_scope);
     }
     Ok((scopes, missing))
 }
@@ -71,22 +72,22 @@ pub(super) async fn scopes(
 pub(super) async fn tags_v2(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (scopes, missing) = scopes(&proxy, &context).await?;
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let (scopes, missing) = fetch_tags_by_scope(&proxy, &context).await?;
         let scopes: Vec<_> =
             scopes.iter().map(|(name, tags)| json!({ "name": name, "tags": tags })).collect();
         Ok(ApiResponse::json(&json!({ "scopes": scopes })).with_missing_shards(missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 /// Returns the tag names without scopes, and the missing shards.
-pub(super) async fn names(
+pub(super) async fn fetch_tag_names(
     proxy: &Proxy,
     context: &RequestContext,
 ) -> Result<(BTreeSet<String>, Vec<MissingShard>), Error> {
-    let (mut scopes, missing) = scopes(proxy, context).await?;
+    let (mut scopes, missing) = fetch_tags_by_scope(proxy, context).await?;
     if context.params.get("scope") != "intrinsic" {
         scopes.remove("intrinsic");
     }
@@ -97,17 +98,17 @@ pub(super) async fn names(
 pub(super) async fn tags_v1(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (names, missing) = names(&proxy, &context).await?;
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let (names, missing) = fetch_tag_names(&proxy, &context).await?;
         Ok(ApiResponse::json(&json!({ "tagNames": names })).with_missing_shards(missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 /// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as
 /// typed so far, so only the complete conditions of an invalid query apply.
-fn narrowing(text: &str) -> String {
+fn span_filter(text: &str) -> String {
     match parse(text).ok().or_else(|| partial_query::parse_complete_conditions(text)).map(|query| query.body)
     {
         Some(Body::Spans(stages)) => stages.iter().map(Stage::to_string).collect::<Vec<_>>().join(" | "),
@@ -116,16 +117,16 @@ fn narrowing(text: &str) -> String {
 }
 
 /// Returns the types and values of a scoped tag, such as `span.http.method`.
-pub(super) async fn scoped_values(
+pub(super) async fn fetch_scoped_values(
     proxy: &Proxy,
     context: &RequestContext,
     tag: &str,
 ) -> Result<PartialList<(String, String)>, Error> {
-    values(proxy, context, &parse_attribute(tag).map_err(wrong_query)?).await
+    fetch_values(proxy, context, &parse_attribute(tag).map_err(invalid_query)?).await
 }
 
 /// Returns the values of an unscoped tag, and the missing shards.
-pub(super) async fn plain_values(
+pub(super) async fn fetch_unscoped_values(
     proxy: &Proxy,
     context: &RequestContext,
     tag: String,
@@ -140,24 +141,24 @@ pub(super) async fn plain_values(
             None => Attribute::Named(Scope::Any, tag),
         },
     };
-    let found = values(proxy, context, &attribute).await?;
-    Ok((found.items.into_iter().map(|(_, value)| value).collect(), found.missing))
+    let result = fetch_values(proxy, context, &attribute).await?;
+    Ok((result.items.into_iter().map(|(_, value)| value).collect(), result.missing))
 }
 
-async fn values(
+async fn fetch_values(
     proxy: &Proxy,
     context: &RequestContext,
     attribute: &Attribute,
 ) -> Result<PartialList<(String, String)>, Error> {
-    let (start_ns, end_ns) = time_range(context)?;
-    let query = narrowing(context.params.get("q"));
+    let (start_ns, end_ns) = parse_time_range(context)?;
+    let query = span_filter(context.params.get("q"));
     let limit = match context.params.count("limit")? {
-        0 => DEFAULT_VALUES,
+        0 => DEFAULT_VALUE_LIMIT,
         limit => limit,
     };
     let attribute = attribute.to_string();
     let values = TraceqlValues { attribute, query, start_ns, end_ns, limit };
-    proxy.span_queries(context).await?.tag_pairs(values).await
+    proxy.start_trace_query(context).await?.list_tag_pairs(values).await
 }
 
 /// `GET /api/v2/search/tag/{tag}/values`
@@ -165,14 +166,14 @@ pub(super) async fn values_v2(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let found = scoped_values(&proxy, &context, &tag).await?;
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let result = fetch_scoped_values(&proxy, &context, &tag).await?;
         let values: Vec<_> =
-            found.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
-        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(found.missing))
+            result.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
+        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(result.missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 /// `GET /api/search/tag/{tag}/values`. The tag has no scope.
@@ -180,10 +181,10 @@ pub(super) async fn values_v1(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let (values, missing) = plain_values(&proxy, &context, tag).await?;
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let (values, missing) = fetch_unscoped_values(&proxy, &context, tag).await?;
         Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(missing))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }

@@ -3,14 +3,14 @@
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, header};
 
-use super::error::Failure;
-use super::params::time_range;
+use super::error::TempoError;
+use super::params::parse_time_range;
 use crate::api::context::RequestContext;
 use crate::api::otlp;
 use crate::api::response::ApiResponse;
-use crate::api::traces::trace_id;
+use crate::api::traces::parse_trace_id;
 use crate::state::Proxy;
-use crate::stored_spans::grouped;
+use crate::stored_spans::group_spans;
 
 /// `GET /api/traces/{id}`: the bare trace.
 pub(super) async fn trace_v1(
@@ -18,8 +18,8 @@ pub(super) async fn trace_v1(
     id: Path<String>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    trace(state, id, &headers, &context, otlp::TraceEnvelope::Bare).await
+) -> Result<ApiResponse, TempoError> {
+    lookup_trace(state, id, &headers, &context, otlp::TraceEnvelope::Bare).await
 }
 
 /// `GET /api/v2/traces/{id}`: the trace within an envelope.
@@ -28,39 +28,44 @@ pub(super) async fn trace_v2(
     id: Path<String>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<ApiResponse, Failure> {
-    trace(state, id, &headers, &context, otlp::TraceEnvelope::Enveloped).await
+) -> Result<ApiResponse, TempoError> {
+    lookup_trace(state, id, &headers, &context, otlp::TraceEnvelope::TempoV2).await
 }
 
-async fn trace(
+async fn lookup_trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     headers: &HeaderMap,
     context: &RequestContext,
-    form: otlp::TraceEnvelope,
-) -> Result<ApiResponse, Failure> {
-    let answer = async {
-        let id = trace_id(&id)?;
+    envelope: otlp::TraceEnvelope,
+) -> Result<ApiResponse, TempoError> {
+    let handler = async {
+        let id = parse_trace_id(&id)?;
         // The time range is validated but ignored. In Tempo it only narrows the lookup, and the whole trace
         // is returned.
-        time_range(context)?;
-        let queries = proxy.span_queries(context).await?;
-        let trace = queries.trace(id).await?;
+        parse_time_range(context)?;
+        let executor = proxy.start_trace_query(context).await?;
+        let trace = executor.load_trace(id).await?;
         if trace.spans.is_empty() {
-            return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
+            return Err(
+                executor.trace_not_found(&id, || format!("trace {id} not found within the retention period"))
+            );
         }
-        let (mut groups, lack) = (grouped(&trace.spans), trace.warning());
+        let (mut groups, warning) = (group_spans(&trace.spans), trace.warning());
         groups.iter_mut().for_each(otlp::fill_empty_resource);
-        let answer = match wants_protobuf(headers) {
-            true => ApiResponse::parts("application/protobuf", otlp::protobuf(groups, form, lack)),
-            false => ApiResponse::parts("application/json", otlp::json(groups, form, lack)),
+        let response = match wants_protobuf(headers) {
+            true => ApiResponse::streamed(
+                "application/protobuf",
+                otlp::render_protobuf(groups, envelope, warning),
+            ),
+            false => ApiResponse::streamed("application/json", otlp::render_json(groups, envelope, warning)),
         };
-        Ok(answer
-            .with_missing_shards(queries.missing_shards(vec![]))
-            .leaving_out(trace.left_out)
-            .holding(queries))
+        Ok(response
+            .with_missing_shards(executor.missing_shards(vec![]))
+            .with_omitted_spans(trace.omitted_spans)
+            .with_resources(executor))
     };
-    Ok(proxy.observe("trace", answer).await?)
+    Ok(proxy.observe("trace", handler).await?)
 }
 
 fn wants_protobuf(headers: &HeaderMap) -> bool {

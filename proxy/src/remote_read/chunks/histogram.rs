@@ -4,7 +4,7 @@
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 use tricord_promql::storage::stored_reset_hint;
 
-use super::bits::{Bits, XorFloat};
+use super::bits::{BitWriter, XorEncoder};
 
 /// Header flags with the counter reset hint of the chunk's first sample.
 const HEADER_RESET: u8 = 0b1000_0000;
@@ -13,15 +13,15 @@ const HEADER_GAUGE: u8 = 0b1100_0000;
 
 /// A float histogram chunk that is being encoded.
 pub(super) struct HistogramChunk {
-    out: Bits,
+    out: BitWriter,
     count: u16,
     first: FloatHistogram,
     last: FloatHistogram,
     last_ms: i64,
-    step: i64,
+    last_delta_ms: i64,
     /// Encoders for the count, the zero count and the sum.
-    numbers: [XorFloat; 3],
-    buckets: Vec<XorFloat>,
+    summary_encoders: [XorEncoder; 3],
+    bucket_encoders: Vec<XorEncoder>,
 }
 
 impl HistogramChunk {
@@ -38,27 +38,27 @@ impl HistogramChunk {
             true => FloatHistogram { sum: histogram.sum, ..FloatHistogram::default() },
             false => histogram.clone(),
         };
-        let mut out = Bits::after(&[0, 0, flags]);
+        let mut out = BitWriter::with_header(&[0, 0, flags]);
         write_layout(&first, &mut out);
-        out.varbit_int(t_ms);
-        let numbers = [first.count, first.zero_count, first.sum];
-        let buckets: Vec<f64> = buckets(&first).collect();
-        numbers.iter().chain(&buckets).for_each(|value| out.float(*value));
+        out.write_varbit_int(t_ms);
+        let summary_values = [first.count, first.zero_count, first.sum];
+        let buckets: Vec<f64> = bucket_counts(&first).collect();
+        summary_values.iter().chain(&buckets).for_each(|value| out.write_float(*value));
         Self {
             out,
             count: 1,
-            numbers: numbers.map(XorFloat::new),
-            buckets: buckets.into_iter().map(XorFloat::new).collect(),
+            summary_encoders: summary_values.map(XorEncoder::new),
+            bucket_encoders: buckets.into_iter().map(XorEncoder::new).collect(),
             last: first.clone(),
             first,
             last_ms: t_ms,
-            step: 0,
+            last_delta_ms: 0,
         }
     }
 
     /// Returns whether `histogram` can be added to this chunk. It must have the same layout and must not be a
     /// counter reset, because decoders assume that only a chunk's first sample can be one.
-    pub(super) fn takes(&self, histogram: &FloatHistogram) -> bool {
+    pub(super) fn can_append(&self, histogram: &FloatHistogram) -> bool {
         let first = &self.first;
         let same_layout = histogram.schema == first.schema
             && histogram.zero_threshold == first.zero_threshold
@@ -76,17 +76,17 @@ impl HistogramChunk {
         }
     }
 
-    /// Appends a sample. The caller must check [`Self::takes`] first.
+    /// Appends a sample. The caller must check [`Self::can_append`] first.
     pub(super) fn push(&mut self, t_ms: i64, histogram: &FloatHistogram) {
-        let step = t_ms.wrapping_sub(self.last_ms);
-        self.out.varbit_int(step.wrapping_sub(self.step));
-        (self.last_ms, self.step) = (t_ms, step);
-        let numbers = [histogram.count, histogram.zero_count, histogram.sum];
-        for (known, next) in self.numbers.iter_mut().zip(numbers) {
-            known.write(next, &mut self.out);
+        let delta_ms = t_ms.wrapping_sub(self.last_ms);
+        self.out.write_varbit_int(delta_ms.wrapping_sub(self.last_delta_ms));
+        (self.last_ms, self.last_delta_ms) = (t_ms, delta_ms);
+        let summary_values = [histogram.count, histogram.zero_count, histogram.sum];
+        for (encoder, next) in self.summary_encoders.iter_mut().zip(summary_values) {
+            encoder.write(next, &mut self.out);
         }
-        for (known, next) in self.buckets.iter_mut().zip(buckets(histogram)) {
-            known.write(next, &mut self.out);
+        for (encoder, next) in self.bucket_encoders.iter_mut().zip(bucket_counts(histogram)) {
+            encoder.write(next, &mut self.out);
         }
         self.last.clone_from(histogram);
         self.count = self.count.saturating_add(1);
@@ -102,52 +102,52 @@ impl HistogramChunk {
     }
 }
 
-fn buckets(histogram: &FloatHistogram) -> impl Iterator<Item = f64> + '_ {
+fn bucket_counts(histogram: &FloatHistogram) -> impl Iterator<Item = f64> + '_ {
     histogram.positive_buckets.iter().chain(&histogram.negative_buckets).copied()
 }
 
-fn write_layout(histogram: &FloatHistogram, out: &mut Bits) {
+fn write_layout(histogram: &FloatHistogram, out: &mut BitWriter) {
     write_zero_threshold(histogram.zero_threshold, out);
-    out.varbit_int(i64::from(histogram.schema));
+    out.write_varbit_int(i64::from(histogram.schema));
     write_spans(&histogram.positive_spans, out);
     write_spans(&histogram.negative_spans, out);
     if histogram.uses_custom_buckets() {
-        out.varbit_uint(histogram.custom_values.len() as u64);
+        out.write_varbit_uint(histogram.custom_values.len() as u64);
         histogram.custom_values.iter().for_each(|bound| write_bound(*bound, out));
     }
 }
 
-fn write_spans(spans: &[BucketSpan], out: &mut Bits) {
-    out.varbit_uint(spans.len() as u64);
+fn write_spans(spans: &[BucketSpan], out: &mut BitWriter) {
+    out.write_varbit_uint(spans.len() as u64);
     for span in spans {
-        out.varbit_uint(u64::from(span.length));
-        out.varbit_int(i64::from(span.offset));
+        out.write_varbit_uint(u64::from(span.length));
+        out.write_varbit_int(i64::from(span.offset));
     }
 }
 
 /// Writes zero and the powers of two from 2^-243 to 2^10 in one byte, and other thresholds in nine bytes.
-fn write_zero_threshold(threshold: f64, out: &mut Bits) {
+fn write_zero_threshold(threshold: f64, out: &mut BitWriter) {
     if threshold == 0.0 {
-        return out.bits(0, 8);
+        return out.write_bits(0, 8);
     }
     let bits = threshold.to_bits();
     let exponent = (bits >> 52) as i64 - 1023;
-    let is_power = bits & ((1 << 52) - 1) == 0;
-    if is_power && (-243..=10).contains(&exponent) {
-        return out.bits((exponent + 244) as u64, 8);
+    let is_power_of_two = bits & ((1 << 52) - 1) == 0;
+    if is_power_of_two && (-243..=10).contains(&exponent) {
+        return out.write_bits((exponent + 244) as u64, 8);
     }
-    out.bits(255, 8);
-    out.float(threshold);
+    out.write_bits(255, 8);
+    out.write_float(threshold);
 }
 
 /// Writes a custom bucket bound: as an integer if it is a multiple of 0.001 from 0 to 33554.43, and otherwise
 /// as a zero bit followed by the float.
-fn write_bound(bound: f64, out: &mut Bits) {
+fn write_bound(bound: f64, out: &mut BitWriter) {
     let thousandths = bound * 1000.0;
-    let whole = thousandths.round() / 1000.0 == bound;
-    if !whole || !(0.0..=33_554_430.0).contains(&thousandths) {
-        out.bit(false);
-        return out.float(bound);
+    let is_exact = thousandths.round() / 1000.0 == bound;
+    if !is_exact || !(0.0..=33_554_430.0).contains(&thousandths) {
+        out.write_bit(false);
+        return out.write_float(bound);
     }
-    out.varbit_uint(thousandths.round() as u64 + 1);
+    out.write_varbit_uint(thousandths.round() as u64 + 1);
 }

@@ -3,43 +3,44 @@
 use std::fmt::Write as _;
 
 use tricord_fragment::FragmentStats;
-use tricord_logql::pipeline::Needle;
-use tricord_model::moment;
+use tricord_logql::pipeline::SearchNeedle;
+use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::logql::explain::LogRead;
-use tricord_view::many;
+use tricord_view::format_count;
 
-use super::bytes;
-use super::parts::Told;
+use super::format_bytes;
+use super::parts::ExplainScan;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-impl Told for LogRead {
-    const FOUND: &'static str = "lines";
+impl ExplainScan for LogRead {
+    const RESULT_NOUN: &'static str = "lines";
 
-    fn costs(stats: &FragmentStats) -> String {
+    fn format_stats(stats: &FragmentStats) -> String {
         format!(
             "{} read, {}; {} skipped, {}",
-            many(stats.lines, "line"),
-            bytes(stats.bytes, "inflated"),
-            many(stats.skipped_lines, "line"),
-            bytes(stats.skipped_bytes, "of them"),
+            format_count(stats.lines, "line"),
+            format_bytes(stats.bytes, "inflated"),
+            format_count(stats.skipped_lines, "line"),
+            format_bytes(stats.skipped_bytes, "of them"),
         )
     }
 
-    fn behind(&self) -> String {
-        let ms = |time_ns: i64| moment(time_ns.div_euclid(NANOS_PER_MS));
-        let mut behind = format!("  {} to {}", ms(self.start_ns), ms(self.end_ns));
-        if let Some(there) = self.estimated {
-            let (lines, streams) = (many(there.lines, "line"), many(there.streams, "stream"));
-            let _ = write!(behind, "  [{lines} of {streams}, {}]", bytes(there.bytes, "there"));
+    fn suffix(&self) -> String {
+        let ms = |time_ns: i64| format_timestamp(time_ns.div_euclid(NANOS_PER_MS));
+        let mut suffix = format!("  {} to {}", ms(self.start_ns), ms(self.end_ns));
+        if let Some(estimate) = self.estimated {
+            let (lines, streams) =
+                (format_count(estimate.lines, "line"), format_count(estimate.streams, "stream"));
+            let _ = write!(suffix, "  [{lines} of {streams}, {}]", format_bytes(estimate.bytes, "there"));
         }
-        behind
+        suffix
     }
 
-    fn below(&self) -> Vec<String> {
-        let mut below: Vec<String> = self.needles.iter().map(needle_text).collect();
+    fn detail_lines(&self) -> Vec<String> {
+        let mut lines: Vec<String> = self.needles.iter().map(format_needle).collect();
         if self.needles.is_empty() {
-            below.push("reads every block: there is no text that each line needs".to_owned());
+            lines.push("reads every block: there is no text that each line needs".to_owned());
         }
         let metadata = match &self.metadata {
             None => "all metadata".to_owned(),
@@ -47,16 +48,16 @@ impl Told for LogRead {
             Some(names) => format!("the metadata {}", names.join(", ")),
         };
         let text = if self.text { "texts" } else { "no texts" };
-        below.push(format!("reads {text} and {metadata}"));
-        below
+        lines.push(format!("reads {text} and {metadata}"));
+        lines
     }
 }
 
-fn needle_text(needle: &Needle) -> String {
+fn format_needle(needle: &SearchNeedle) -> String {
     // Escape the strings, which may contain terminal control characters.
-    let any: Vec<String> = needle.any.iter().map(|text| format!("{text:?}")).collect();
+    let alternatives: Vec<String> = needle.any.iter().map(|text| format!("{text:?}")).collect();
     let case = if needle.ignore_case { ", in any case" } else { "" };
-    format!("each line needs {}{case}", any.join(" or "))
+    format!("each line needs {}{case}", alternatives.join(" or "))
 }
 
 #[cfg(test)]
@@ -64,16 +65,19 @@ mod tests {
     use tricord_model::{NodeId, ShardId};
     use tricord_proxy_engine::execution_stats::ExecutionStats;
     use tricord_proxy_engine::plan::logql::explain::StreamEstimate;
-    use tricord_proxy_engine::plan::tree::{ExecutionSite, Step};
+    use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
     use tricord_proxy_engine::scatter::CallReport;
 
-    use super::super::{ExplainedParts, explain_parts};
+    use super::super::{SubplanExplainOutput, render_subplans};
     use super::*;
 
     #[test]
-    fn a_tree_tells_what_was_looked_for_read_and_skipped() {
-        let needle =
-            |text: &str, ignore_case| Needle { any: vec![text.to_owned()], ignore_case, may_be_label: false };
+    fn shows_search_strings_and_scan_statistics() {
+        let needle = |text: &str, ignore_case| SearchNeedle {
+            any: vec![text.to_owned()],
+            ignore_case,
+            may_be_label: false,
+        };
         let read = LogRead {
             start_ns: 0,
             end_ns: 60_000_000_000,
@@ -83,14 +87,14 @@ mod tests {
             metadata: Some(vec!["level".to_owned()]),
             matchers: vec![],
         };
-        let reading = Step {
+        let reading = PlanStep {
             at: ExecutionSite::DataNodes,
             does: "read {}".into(),
             part: None,
             read: Some(read),
             steps: vec![],
         };
-        let tree = Step {
+        let tree = PlanStep {
             at: ExecutionSite::Proxy,
             does: "part 0".into(),
             part: Some(0),
@@ -106,8 +110,14 @@ mod tests {
             micros: 8,
             bytes: 1,
         };
-        let ran = ExecutionStats { parts: vec![vec![call]], stats, scattered_micros: 8, micros: 10 };
-        let text = explain_parts(&ExplainedParts { query: "q", steps: None, tree: &tree, ran: Some(&ran) });
+        let execution_stats =
+            ExecutionStats { subplans: vec![vec![call]], stats, scatter_micros: 8, micros: 10 };
+        let text = render_subplans(&SubplanExplainOutput {
+            query: "q",
+            steps: None,
+            tree: &tree,
+            execution_stats: Some(&execution_stats),
+        });
         let costs = "5 lines read, 9 bytes inflated; 1,995 lines skipped, 0 bytes of them";
         let expected = format!(
             "q\nlines; 10 µs in all: data nodes 8 µs, merging and evaluating the rest 2 µs\n{costs}\n\n\

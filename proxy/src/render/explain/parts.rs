@@ -1,85 +1,88 @@
 //! Renders `explain` output for LogQL and TraceQL, whose subplans run on data nodes. Each language describes
-//! its scans by implementing [`Told`].
+//! its scans by implementing [`ExplainScan`].
 
 use std::fmt::Write as _;
 
 use tricord_fragment::FragmentStats;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
-use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::CallReport;
-use tricord_view::many;
+use tricord_view::format_count;
 
-use super::{Beside, bytes, time, write_step};
+use super::{NodeAnnotations, format_bytes, format_duration, write_step};
 
 /// The plan of a LogQL or TraceQL query, with its statistics if it was run.
 #[derive(Clone, Copy, Debug)]
-pub struct ExplainedParts<'a, R> {
+pub struct SubplanExplainOutput<'a, R> {
     /// The query text.
     pub query: &'a str,
     /// The number of evaluation steps, or `None` if this is not a metric query.
     pub steps: Option<u64>,
     /// The plan.
-    pub tree: &'a Step<R>,
+    pub tree: &'a PlanStep<R>,
     /// The execution statistics, or `None` if the query was not run.
-    pub ran: Option<&'a ExecutionStats>,
+    pub execution_stats: Option<&'a ExecutionStats>,
 }
 
 /// Describes a data node's scan in `explain` output.
-pub trait Told {
+pub trait ExplainScan {
     /// The plural noun for the results of a non-metric query, such as `lines`.
-    const FOUND: &'static str;
+    const RESULT_NOUN: &'static str;
 
     /// Formats the statistics that are relevant to this kind of scan.
-    fn costs(stats: &FragmentStats) -> String;
+    fn format_stats(stats: &FragmentStats) -> String;
 
     /// Returns the text to append to the scan's line in the tree.
-    fn behind(&self) -> String;
+    fn suffix(&self) -> String;
 
     /// Returns the lines to print below the scan.
-    fn below(&self) -> Vec<String>;
+    fn detail_lines(&self) -> Vec<String>;
 }
 
 /// Renders a summary of the query, followed by its plan as a tree.
 #[must_use]
-pub fn explain_parts<R: Told>(explained: &ExplainedParts<'_, R>) -> String {
-    let mut out = format!("{}\n", explained.query);
-    let _ = match explained.steps {
-        None => write!(out, "{}", R::FOUND),
+pub fn render_subplans<R: ExplainScan>(output: &SubplanExplainOutput<'_, R>) -> String {
+    let mut out = format!("{}\n", output.query);
+    let _ = match output.steps {
+        None => write!(out, "{}", R::RESULT_NOUN),
         Some(1) => write!(out, "one instant"),
-        Some(steps) => write!(out, "{}", many(steps, "step")),
+        Some(steps) => write!(out, "{}", format_count(steps, "step")),
     };
-    match &explained.ran {
+    match &output.execution_stats {
         None => out.push_str("; planned, not run\n\n"),
-        Some(ran) => {
-            let rest = ran.micros.saturating_sub(ran.scattered_micros);
+        Some(execution_stats) => {
+            let proxy_micros = execution_stats.micros.saturating_sub(execution_stats.scatter_micros);
             let _ = writeln!(
                 out,
                 "; {} in all: data nodes {}, merging and evaluating the rest {}\n{}\n",
-                time(ran.micros),
-                time(ran.scattered_micros),
-                time(rest),
-                R::costs(&ran.stats),
+                format_duration(execution_stats.micros),
+                format_duration(execution_stats.scatter_micros),
+                format_duration(proxy_micros),
+                R::format_stats(&execution_stats.stats),
             );
         }
     }
-    let parts = explained.ran.map_or(&[][..], |ran| &ran.parts);
-    let beside = |step: &Step<R>| {
+    let parts = output.execution_stats.map_or(&[][..], |execution_stats| &execution_stats.subplans);
+    let annotate = |step: &PlanStep<R>| {
         let calls = step.part.and_then(|id| parts.get(id)).into_iter().flatten();
-        let below = calls.map(call_text::<R>).chain(step.read.iter().flat_map(Told::below));
-        Beside { behind: step.read.as_ref().map(Told::behind).unwrap_or_default(), below: below.collect() }
+        let details = calls.map(format_call::<R>).chain(step.read.iter().flat_map(ExplainScan::detail_lines));
+        NodeAnnotations {
+            suffix: step.read.as_ref().map(ExplainScan::suffix).unwrap_or_default(),
+            detail_lines: details.collect(),
+        }
     };
-    write_step(&mut out, explained.tree, &beside, "", "");
+    write_step(&mut out, output.tree, &annotate, "", "");
     out
 }
 
-fn call_text<R: Told>(call: &CallReport) -> String {
+fn format_call<R: ExplainScan>(call: &CallReport) -> String {
     format!(
         "node {}, {}: {}; {} there, {} with the way, {}",
         call.node.0,
-        many(call.shards.len(), "shard"),
-        R::costs(&call.stats),
-        time(call.stats.micros),
-        time(call.micros),
-        bytes(call.bytes, "answered"),
+        format_count(call.shards.len(), "shard"),
+        R::format_stats(&call.stats),
+        format_duration(call.stats.micros),
+        format_duration(call.micros),
+        format_bytes(call.bytes, "answered"),
     )
 }

@@ -1,24 +1,24 @@
 //! Describes span scans in `explain` output.
 
 use tricord_fragment::FragmentStats;
-use tricord_model::moment;
+use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::traceql::{FullTraceReads, SpanRead};
-use tricord_view::many;
+use tricord_view::format_count;
 
-use super::bytes;
-use super::parts::Told;
+use super::format_bytes;
+use super::parts::ExplainScan;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-impl Told for SpanRead {
-    const FOUND: &'static str = "traces";
+impl ExplainScan for SpanRead {
+    const RESULT_NOUN: &'static str = "traces";
 
-    fn costs(stats: &FragmentStats) -> String {
-        format!("{} read, {}", many(stats.spans, "span"), bytes(stats.bytes, "inflated"))
+    fn format_stats(stats: &FragmentStats) -> String {
+        format!("{} read, {}", format_count(stats.spans, "span"), format_bytes(stats.bytes, "inflated"))
     }
 
-    fn behind(&self) -> String {
-        let ms = |time_ns: u64| moment((time_ns / NANOS_PER_MS) as i64);
+    fn suffix(&self) -> String {
+        let ms = |time_ns: u64| format_timestamp((time_ns / NANOS_PER_MS) as i64);
         match (self.start_ns, self.end_ns) {
             (0, 0) => "  of any time".to_owned(),
             (start_ns, 0) => format!("  from {}", ms(start_ns)),
@@ -26,7 +26,7 @@ impl Told for SpanRead {
         }
     }
 
-    fn below(&self) -> Vec<String> {
+    fn detail_lines(&self) -> Vec<String> {
         let filter = match &self.filter {
             Some(filter) => format!("each span alone is asked for {filter}"),
             None => "every span is taken: nothing is asked of spans alone".to_owned(),

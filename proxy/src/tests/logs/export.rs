@@ -7,37 +7,38 @@ use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::*;
 
-async fn begin(cluster: &FakeCluster, parameters: &str) -> BodyDataStream {
-    let path = format!("/api/v1/logs/export?query={}&start=0{parameters}", escaped("{app=~\".+\"}"));
+async fn start_export(cluster: &FakeCluster, parameters: &str) -> BodyDataStream {
+    let path = format!("/api/v1/logs/export?query={}&start=0{parameters}", url_encode("{app=~\".+\"}"));
     let response = cluster.router().oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     response.into_body().into_data_stream()
 }
 
-fn objects(piece: &[u8]) -> Vec<Value> {
-    std::str::from_utf8(piece).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+fn parse_ndjson(chunk: &[u8]) -> Vec<Value> {
+    std::str::from_utf8(chunk).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Creates two shards, each with one stream that spans several pages.
-fn long() -> FakeCluster {
-    let of = |app: char, count: i64| {
-        stream(&[("app", &app.to_string())], (0..count).map(|at| (at, format!("line {at}"))))
+fn cluster_with_long_streams() -> FakeCluster {
+    let app_stream = |app: char, count: i64| {
+        stream(&[("app", &app.to_string())], (0..count).map(|index| (index, format!("line {index}"))))
     };
-    let is_on = |app: &char, shard| of(*app, 0).labels.fingerprint() as u64 % 2 == shard;
-    let streams = [0, 1].map(|shard| of(('a'..='z').find(|app| is_on(app, shard)).unwrap(), 9000));
-    cluster_of(&streams, (2, 2, 1), Config::default())
+    let is_on_shard = |app: &char, shard| app_stream(*app, 0).labels.fingerprint() as u64 % 2 == shard;
+    let streams =
+        [0, 1].map(|shard| app_stream(('a'..='z').find(|app| is_on_shard(app, shard)).unwrap(), 9000));
+    cluster_with_streams(&streams, (2, 2, 1), Config::default())
 }
 
 #[tokio::test]
-async fn lines_have_their_labels_by_origin_and_a_cursor() {
+async fn lines_have_categorized_labels_and_cursor() {
     let cluster = cluster();
-    let path = format!("/api/v1/logs/export?query={}&start=100&end=102", escaped("{app=\"gate\"} | json"));
+    let path = format!("/api/v1/logs/export?query={}&start=100&end=102", url_encode("{app=\"gate\"} | json"));
     let (status, headers, body) = cluster.send(Request::get(path).body(Body::empty()).unwrap()).await;
     assert_eq!(
         (status, &headers["content-type"]),
         (StatusCode::OK, &"application/x-ndjson".parse().unwrap())
     );
-    let found = objects(&body);
+    let found = parse_ndjson(&body);
     let cursor = found[0]["cursor"].as_str().unwrap();
     let expected = json!({
         "timestamp": "1970-01-01T00:01:40.000000000Z",
@@ -52,12 +53,12 @@ async fn lines_have_their_labels_by_origin_and_a_cursor() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_before_anything_is_sent() {
+async fn rejects_invalid_requests_before_streaming() {
     let cluster = cluster();
-    let log = escaped("{app=\"shop\"}");
-    for (parameters, why) in [
+    let log = url_encode("{app=\"shop\"}");
+    for (parameters, expected) in [
         ("query=".to_owned(), "parse error"),
-        (format!("query={}", escaped("rate({app=\"shop\"}[1m])")), "only lines"),
+        (format!("query={}", url_encode("rate({app=\"shop\"}[1m])")), "requires a log query"),
         (format!("query={log}&cursor=x"), "cursor"),
         (format!("query={log}&limit=0"), "limit"),
         (format!("query={log}&direction=up"), "direction"),
@@ -65,46 +66,49 @@ async fn what_is_wrong_is_told_before_anything_is_sent() {
     ] {
         let (status, body) = cluster.get(&format!("/api/v1/logs/export?{parameters}")).await;
         let error = body["error"].as_str().unwrap();
-        assert!(status == StatusCode::BAD_REQUEST && error.contains(why), "{parameters}: {error}");
+        assert!(status == StatusCode::BAD_REQUEST && error.contains(expected), "{parameters}: {error}");
     }
 }
 
 #[tokio::test]
-async fn a_shard_that_goes_missing_ends_an_export_where_it_can_go_on() {
-    let cluster = long();
-    let mut body = begin(&cluster, "&end=9000").await;
-    let first = objects(&body.next().await.unwrap().unwrap());
-    let gone = vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
-    *cluster.nodes[1].refusals.lock() = gone;
-    let last = objects(&body.next().await.unwrap().unwrap());
+async fn missing_shard_aborts_export_with_resumable_cursor() {
+    let cluster = cluster_with_long_streams();
+    let mut body = start_export(&cluster, "&end=9000").await;
+    let first = parse_ndjson(&body.next().await.unwrap().unwrap());
+    let errors = vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
+    *cluster.nodes[1].injected_errors.lock() = errors;
+    let last = parse_ndjson(&body.next().await.unwrap().unwrap());
     let cursor = first.last().unwrap()["cursor"].as_str().unwrap();
     assert!(last[0]["error"].as_str().unwrap().contains("shard 1 has no live replica"), "{last:?}");
     assert_eq!((&last[0]["cursor"], &last[0]["lines"]), (&json!(cursor), &json!(first.len())));
-    assert!(body.next().await.unwrap().is_err() && body.next().await.is_none(), "the body is broken off");
+    assert!(
+        body.next().await.unwrap().is_err() && body.next().await.is_none(),
+        "the body must end with an error"
+    );
 
     // With `partial_response=allow`, the export continues and ends with a warning.
-    let mut body = begin(&cluster, &format!("&end=9000&cursor={cursor}&partial_response=allow")).await;
+    let mut body = start_export(&cluster, &format!("&end=9000&cursor={cursor}&partial_response=allow")).await;
     let mut rest = Vec::new();
-    while let Some(piece) = body.next().await {
-        rest.extend(objects(&piece.unwrap()));
+    while let Some(chunk) = body.next().await {
+        rest.extend(parse_ndjson(&chunk.unwrap()));
     }
     let last = rest.pop().unwrap();
     assert!(last["end"] == "partial" && last["warning"].as_str().unwrap().contains("shard 1"), "{last}");
     assert_eq!(rest.len() + first.len() / 2, 9000);
 
-    cluster.nodes[1].refusals.lock().clear();
-    let mut body = begin(&cluster, &format!("&end=9000&cursor={cursor}")).await;
+    cluster.nodes[1].injected_errors.lock().clear();
+    let mut body = start_export(&cluster, &format!("&end=9000&cursor={cursor}")).await;
     let mut count = first.len();
-    while let Some(piece) = body.next().await {
-        count += objects(&piece.unwrap()).iter().filter(|object| object["line"].is_string()).count();
+    while let Some(chunk) = body.next().await {
+        count += parse_ndjson(&chunk.unwrap()).iter().filter(|object| object["line"].is_string()).count();
     }
     assert_eq!(count, 18_000);
 }
 
 #[tokio::test]
-async fn an_export_waits_for_its_client_without_a_turn() {
-    let cluster = long();
-    let mut body = begin(&cluster, "").await;
+async fn export_holds_no_permit_while_waiting_for_client() {
+    let cluster = cluster_with_long_streams();
+    let mut body = start_export(&cluster, "").await;
     body.next().await.unwrap().unwrap();
     assert_eq!(cluster.metrics().running.get(), 0);
     assert!(cluster.memory.usage() > 0);

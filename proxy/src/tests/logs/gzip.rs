@@ -4,10 +4,10 @@ use super::*;
 
 #[tokio::test]
 async fn streamed_responses_can_be_compressed() {
-    let lines = (0..5000).map(|at| (at, format!("line {at} of a response with several chunks")));
-    let cluster = cluster_of(&[stream(&[("app", "long")], lines)], (1, 1, 1), Config::default());
+    let lines = (0..5000).map(|index| (index, format!("line {index} of a response with several chunks")));
+    let cluster = cluster_with_streams(&[stream(&[("app", "long")], lines)], (1, 1, 1), Config::default());
     for route in ["/api/v1/logs/export", "/loki/api/v1/query_range"] {
-        let path = format!("{route}?query={}&start=0&end=5000&limit=5000", escaped("{app=\"long\"}"));
+        let path = format!("{route}?query={}&start=0&end=5000&limit=5000", url_encode("{app=\"long\"}"));
         let request = |encoding: &str| {
             Request::get(&path).header("accept-encoding", encoding).body(Body::empty()).unwrap()
         };

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_fragment::log::{
-    LineLabels, LogLine, LogLines, LogLinesQuery, LogPlace, LogSeriesQuery, LogStreamSummary,
+    LineLabels, LogCursor, LogLine, LogLines, LogLinesQuery, LogSeriesQuery, LogStreamSummary,
     LogStreamsQuery, LogTotals, StreamDetail,
 };
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_logql::ast::{Expr, Grouping, MetricExpr};
-use tricord_logql::metric::{Folder, Part};
+use tricord_logql::metric::{PushedAggregation, RangeAggregator};
 use tricord_logql::parse_checked;
-use tricord_logql::pipeline::{Category, Needs, Pipeline, Record};
+use tricord_logql::pipeline::{LabelCategory, Pipeline, PipelineInput, RequiredLabels};
 use tricord_model::{Labels, Matcher};
 use tricord_series::StepGrid;
 use tricord_wire::proto::datanode as pb;
@@ -18,13 +18,13 @@ use tricord_wire::{Error as WireError, ErrorKind};
 
 /// A stream's labels, and its lines in arrival order.
 #[derive(Clone)]
-pub(in crate::tests) struct Stream {
+pub(in crate::tests) struct TestStream {
     pub(in crate::tests) labels: Labels,
-    pub(in crate::tests) lines: Vec<Line>,
+    pub(in crate::tests) lines: Vec<TestLine>,
 }
 
 #[derive(Clone)]
-pub(in crate::tests) struct Line {
+pub(in crate::tests) struct TestLine {
     pub(in crate::tests) time_ns: i64,
     pub(in crate::tests) text: String,
     pub(in crate::tests) metadata: Vec<(String, String)>,
@@ -32,8 +32,8 @@ pub(in crate::tests) struct Line {
 
 /// Log streams, and the number of shards over which they are distributed.
 #[derive(Clone, Default)]
-pub(in crate::tests) struct Logs {
-    pub(in crate::tests) streams: Vec<Stream>,
+pub(in crate::tests) struct MemoryLogs {
+    pub(in crate::tests) streams: Vec<TestStream>,
     pub(in crate::tests) shards: u32,
 }
 
@@ -49,7 +49,7 @@ fn invalid(error: impl std::fmt::Display) -> WireError {
     WireError::new(ErrorKind::Invalid, error.to_string())
 }
 
-impl Logs {
+impl MemoryLogs {
     /// Runs a log fragment. Returns `None` for any other kind of fragment.
     pub(in crate::tests) fn run(
         &self,
@@ -58,28 +58,33 @@ impl Logs {
     ) -> Option<Result<Partial, WireError>> {
         let shards: Vec<u32> = request.shards.iter().map(|shard| shard.shard).collect();
         let streams = || {
-            let is_here =
-                |stream: &&Stream| shards.contains(&((hash(&stream.labels) % u64::from(self.shards)) as u32));
+            let is_here = |stream: &&TestStream| {
+                shards.contains(&((hash(&stream.labels) % u64::from(self.shards)) as u32))
+            };
             self.streams.iter().filter(is_here)
         };
         let now_ns = fragment.now_ms * 1_000_000;
         let body = match &fragment.body {
-            FragmentBody::LogLines(query) => lines(streams(), query, now_ns).map(PartialBody::LogLines),
-            FragmentBody::LogSeries(query) => series(streams(), query, now_ns).map(PartialBody::LogSeries),
-            FragmentBody::LogStreams(query) => Ok(told(summaries(streams(), query), &query.detail)),
+            FragmentBody::LogLines(query) => query_lines(streams(), query, now_ns).map(PartialBody::LogLines),
+            FragmentBody::LogSeries(query) => {
+                query_series(streams(), query, now_ns).map(PartialBody::LogSeries)
+            }
+            FragmentBody::LogStreams(query) => {
+                Ok(project_streams(summarize_streams(streams(), query), &query.detail))
+            }
             _ => return None,
         };
-        Some(body.map(Partial::of))
+        Some(body.map(Partial::new))
     }
 }
 
-fn lines<'a>(
-    streams: impl Iterator<Item = &'a Stream>,
+fn query_lines<'a>(
+    streams: impl Iterator<Item = &'a TestStream>,
     query: &LogLinesQuery,
     now_ns: i64,
 ) -> Result<LogLines, WireError> {
-    let Ok(Expr::Log(log)) = parse_checked(&query.query) else { return Err(invalid("no lines")) };
-    let mut pipeline = Pipeline::new(&log, None, &Needs::All, now_ns).map_err(invalid)?;
+    let Ok(Expr::Log(log)) = parse_checked(&query.query) else { return Err(invalid("not a log query")) };
+    let mut pipeline = Pipeline::new(&log, None, &RequiredLabels::All, now_ns).map_err(invalid)?;
     let (mut found, mut sets) = (LogLines::default(), BTreeMap::new());
     for stream in streams.filter(|stream| matches(&stream.labels, &log.matchers)) {
         pipeline.set_stream(&stream.labels);
@@ -87,32 +92,33 @@ fn lines<'a>(
         {
             let metadata: Vec<(&str, &str)> =
                 line.metadata.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
-            let record = Record { time_ns: line.time_ns, line: &line.text, metadata: &metadata };
+            let record = PipelineInput { time_ns: line.time_ns, line: &line.text, metadata: &metadata };
             let Some(output) = pipeline.run(&record) else { continue };
             let mut set = LineLabels::default();
             for (name, value, category) in output.labels.iter() {
-                let of = match category {
-                    Category::Stream => &mut set.stream,
-                    Category::Metadata => &mut set.metadata,
-                    Category::Parsed => &mut set.parsed,
+                let pairs = match category {
+                    LabelCategory::Stream => &mut set.stream,
+                    LabelCategory::Metadata => &mut set.metadata,
+                    LabelCategory::Parsed => &mut set.parsed,
                 };
-                of.push((name.to_owned(), value.to_owned()));
+                pairs.push((name.to_owned(), value.to_owned()));
             }
             let next = sets.len() as u32;
             let labels = *sets.entry(set).or_insert(next);
             let text = output.line.to_owned();
             let stream = hash(&stream.labels);
-            found.lines.push(LogLine { time_ns: line.time_ns, stream, nth: 0, labels, text });
+            found.lines.push(LogLine { time_ns: line.time_ns, stream, ordinal: 0, labels, text });
         }
     }
     found.labels = vec![LineLabels::default(); sets.len()];
-    sets.into_iter().for_each(|(set, at)| found.labels[at as usize] = set);
+    sets.into_iter().for_each(|(set, index)| found.labels[index as usize] = set);
     found.lines.sort_by_key(|line| (line.time_ns, line.stream));
-    if let Some(LogPlace { time_ns, stream, before }) = query.from {
-        let moments = found.lines.chunk_by_mut(|a, b| (a.time_ns, a.stream) == (b.time_ns, b.stream));
-        moments.for_each(|moment| moment.iter_mut().zip(0..).for_each(|(line, nth)| line.nth = nth));
-        let is_behind = |line: &LogLine| (line.time_ns, line.stream, line.nth) >= (time_ns, stream, before);
-        found.lines.retain(|line| is_behind(line) == query.forward);
+    if let Some(LogCursor { time_ns, stream, preceding_lines: before }) = query.cursor {
+        let tie_groups = found.lines.chunk_by_mut(|a, b| (a.time_ns, a.stream) == (b.time_ns, b.stream));
+        tie_groups.for_each(|group| group.iter_mut().zip(0..).for_each(|(line, nth)| line.ordinal = nth));
+        let is_at_or_after_cursor =
+            |line: &LogLine| (line.time_ns, line.stream, line.ordinal) >= (time_ns, stream, before);
+        found.lines.retain(|line| is_at_or_after_cursor(line) == query.forward);
     }
     if !query.forward {
         found.lines.reverse();
@@ -121,20 +127,21 @@ fn lines<'a>(
     Ok(found)
 }
 
-fn series<'a>(
-    streams: impl Iterator<Item = &'a Stream>,
+fn query_series<'a>(
+    streams: impl Iterator<Item = &'a TestStream>,
     query: &LogSeriesQuery,
     now_ns: i64,
-) -> Result<tricord_logql::metric::Folded, WireError> {
+) -> Result<tricord_logql::metric::PartialSeries, WireError> {
     let Ok(Expr::Metric(MetricExpr::Range(range))) = parse_checked(&query.query) else {
-        return Err(invalid("no series"));
+        return Err(invalid("not a range aggregation"));
     };
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
-    let part = Part { range, groups, by_names: query.by_names };
+    let part = PushedAggregation { range, groups, label_names_only: query.by_names };
     let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
-    let mut folder = Folder::new(&part, steps);
-    let mut pipeline = Pipeline::of_range(&part.range, &folder.needs(), now_ns).map_err(invalid)?;
-    let (after, until) = folder.times();
+    let mut folder = RangeAggregator::new(&part, steps);
+    let mut pipeline =
+        Pipeline::for_range_aggregation(&part.range, &folder.required_labels(), now_ns).map_err(invalid)?;
+    let (after, until) = folder.time_range();
     for stream in streams.filter(|stream| matches(&stream.labels, &part.range.log.matchers)) {
         pipeline.set_stream(&stream.labels);
         for (order, line) in stream.lines.iter().enumerate() {
@@ -143,7 +150,7 @@ fn series<'a>(
             }
             let metadata: Vec<(&str, &str)> =
                 line.metadata.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
-            let record = Record { time_ns: line.time_ns, line: &line.text, metadata: &metadata };
+            let record = PipelineInput { time_ns: line.time_ns, line: &line.text, metadata: &metadata };
             let Some(output) = pipeline.run(&record) else { continue };
             let (labels, bytes) = (output.labels, output.line.len());
             folder.push(labels, line.time_ns, order as u64, bytes, output.value).map_err(invalid)?;
@@ -153,17 +160,20 @@ fn series<'a>(
 }
 
 /// Reduces stream summaries to the requested level of detail.
-fn told(streams: Vec<LogStreamSummary>, detail: &StreamDetail) -> PartialBody {
+fn project_streams(streams: Vec<LogStreamSummary>, detail: &StreamDetail) -> PartialBody {
     let texts = |texts: BTreeSet<&str>| PartialBody::Names(texts.into_iter().map(str::to_owned).collect());
     match detail {
         StreamDetail::Counts => PartialBody::LogStreams(streams),
         StreamDetail::Sums(names) => {
-            let kept = |mut stream: LogStreamSummary| {
-                let pairs = stream.labels.iter().filter(|(name, _)| names.iter().any(|one| one == name));
+            let keep_grouping_labels = |mut stream: LogStreamSummary| {
+                let pairs = stream
+                    .labels
+                    .iter()
+                    .filter(|(name, _)| names.iter().any(|grouping_name| grouping_name == name));
                 stream.labels = Labels::from_pairs(pairs);
                 stream
             };
-            PartialBody::LogStreams(streams.into_iter().map(kept).collect())
+            PartialBody::LogStreams(streams.into_iter().map(keep_grouping_labels).collect())
         }
         StreamDetail::Totals => PartialBody::LogTotals(LogTotals {
             streams: streams.iter().map(|stream| stream.labels.fingerprint() as u64).collect(),
@@ -182,23 +192,25 @@ fn told(streams: Vec<LogStreamSummary>, detail: &StreamDetail) -> PartialBody {
     }
 }
 
-fn summaries<'a>(
-    streams: impl Iterator<Item = &'a Stream>,
+fn summarize_streams<'a>(
+    streams: impl Iterator<Item = &'a TestStream>,
     query: &LogStreamsQuery,
 ) -> Vec<LogStreamSummary> {
-    let any = |stream: &&Stream| {
+    let matches_any = |stream: &&TestStream| {
         query.matchers.is_empty() || query.matchers.iter().any(|set| matches(&stream.labels, set))
     };
-    let summary = |stream: &Stream| {
-        let within =
+    let summary = |stream: &TestStream| {
+        let in_range =
             stream.lines.iter().filter(|line| (query.start_ns..query.end_ns).contains(&line.time_ns));
-        let metadata =
-            |line: &Line| line.metadata.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-        let sizes: Vec<u64> = within.map(|line| (line.text.len() + metadata(line)) as u64).collect();
+        let metadata = |line: &TestLine| {
+            line.metadata.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+        };
+        let sizes: Vec<u64> = in_range.map(|line| (line.text.len() + metadata(line)) as u64).collect();
         let labels = stream.labels.clone();
         LogStreamSummary { labels, entries: sizes.len() as u64, bytes: sizes.iter().sum() }
     };
-    let mut found: Vec<_> = streams.filter(any).map(summary).filter(|stream| stream.entries > 0).collect();
+    let mut found: Vec<_> =
+        streams.filter(matches_any).map(summary).filter(|stream| stream.entries > 0).collect();
     found.sort_by(|a, b| a.labels.cmp(&b.labels));
     found
 }

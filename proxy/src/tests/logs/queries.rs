@@ -5,58 +5,59 @@ use axum::http::Method;
 use super::*;
 
 #[tokio::test]
-async fn save_and_test_of_grafana_passes() {
-    let path = format!("/api/v1/query?query={}&time=4000000000", escaped("vector(1)+vector(1)"));
-    let (status, _, body) = ask(&cluster(), &path).await;
+async fn grafana_save_and_test_passes() {
+    let path = format!("/api/v1/query?query={}&time=4000000000", url_encode("vector(1)+vector(1)"));
+    let (status, _, body) = loki_get(&cluster(), &path).await;
     let expected = r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[4000000000,"2"]}],"stats":{}}}"#;
     assert_eq!((status, body.as_str()), (StatusCode::OK, expected));
 }
 
 #[tokio::test]
-async fn lines_come_in_order_whatever_the_shards_and_replicas() {
+async fn line_order_is_independent_of_shards_and_replicas() {
     let query = "{app=\"shop\"}";
-    let mut answers = vec![];
-    for (shards, nodes, copies) in [(1, 1, 1), (7, 3, 3), (16, 5, 2)] {
-        let cluster = cluster_of(&example(), (shards, nodes, copies), Config::default());
+    let mut results = vec![];
+    for (shards, nodes, replicas) in [(1, 1, 1), (7, 3, 3), (16, 5, 2)] {
+        let cluster = cluster_with_streams(&example_streams(), (shards, nodes, replicas), Config::default());
         // Successive queries use different replicas.
         for _ in 0..3 {
-            let newest = result(&cluster, "query_range", query, "&start=0&end=100&limit=5").await;
+            let newest = query_result(&cluster, "query_range", query, "&start=0&end=100&limit=5").await;
             let oldest =
-                result(&cluster, "query_range", query, "&start=0&end=100&limit=5&direction=forward").await;
-            answers.push((newest, oldest));
+                query_result(&cluster, "query_range", query, "&start=0&end=100&limit=5&direction=forward")
+                    .await;
+            results.push((newest, oldest));
         }
     }
     let times = |result: &Value| {
-        let mut times: Vec<i64> = texts(result).into_iter().map(|(time, _)| time).collect();
+        let mut times: Vec<i64> = timed_lines(result).into_iter().map(|(time, _)| time).collect();
         times.sort_unstable();
         times
     };
-    assert_eq!(times(&answers[0].0), [7, 8, 8, 9, 9]);
-    assert_eq!(times(&answers[0].1), [0, 0, 1, 1, 2]);
-    assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:#?}");
+    assert_eq!(times(&results[0].0), [7, 8, 8, 9, 9]);
+    assert_eq!(times(&results[0].1), [0, 0, 1, 1, 2]);
+    assert!(results.iter().all(|pair| *pair == results[0]), "{results:#?}");
 }
 
 #[tokio::test]
-async fn a_range_has_its_start_and_not_its_end() {
+async fn range_includes_start_and_excludes_end() {
     let cluster = cluster();
     let path = "&start=3&end=5&direction=forward";
-    let found = result(&cluster, "query_range", "{city=\"oslo\"}", path).await;
-    assert_eq!(texts(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [3, 4]);
-    let found = result(&cluster, "query_range", "{city=\"oslo\"}", "&start=0&end=10&interval=3s").await;
-    assert_eq!(texts(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [9, 6, 3, 0]);
+    let found = query_result(&cluster, "query_range", "{city=\"oslo\"}", path).await;
+    assert_eq!(timed_lines(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [3, 4]);
+    let found = query_result(&cluster, "query_range", "{city=\"oslo\"}", "&start=0&end=10&interval=3s").await;
+    assert_eq!(timed_lines(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [9, 6, 3, 0]);
     let path = "&start=0&end=10&interval=2s&limit=3&direction=forward";
-    let found = result(&cluster, "query_range", "{app=\"shop\"}", path).await;
-    let mut times: Vec<i64> = texts(&found).into_iter().map(|(time, _)| time).collect();
+    let found = query_result(&cluster, "query_range", "{app=\"shop\"}", path).await;
+    let mut times: Vec<i64> = timed_lines(&found).into_iter().map(|(time, _)| time).collect();
     times.sort_unstable();
-    assert_eq!(times, [0, 2, 4], "one line an interval, over all streams");
+    assert_eq!(times, [0, 2, 4], "expected one line per interval across all streams");
 }
 
 #[tokio::test]
-async fn labels_are_told_apart_for_those_who_ask_for_it() {
+async fn categorizes_labels_on_request() {
     let cluster = cluster();
     let path = format!(
         "/loki/api/v1/query_range?query={}&start=0&end=200&limit=1",
-        escaped("{app=\"gate\"} | json")
+        url_encode("{app=\"gate\"} | json")
     );
     let (_, _, plain) = cluster.send(Request::get(&path).body(Body::empty()).unwrap()).await;
     let plain: Value = serde_json::from_slice(&plain).unwrap();
@@ -68,7 +69,7 @@ async fn labels_are_told_apart_for_those_who_ask_for_it() {
     assert_eq!(
         plain["data"]["result"][0]["values"][0].as_array().map(Vec::len),
         Some(2),
-        "a third breaks clients"
+        "a third element would break clients"
     );
     let request = Request::get(&path).header("X-Loki-Response-Encoding-Flags", "categorize-labels");
     let (_, _, body) = cluster.send(request.body(Body::empty()).unwrap()).await;
@@ -78,31 +79,32 @@ async fn labels_are_told_apart_for_those_who_ask_for_it() {
     );
     let body: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(body["data"]["result"][0]["stream"], json!({"app": "gate", "pod": "123"}));
-    let own = json!({
+    let line_labels = json!({
         "structuredMetadata": { "trace_id": "t9" },
         "parsed": { "app_extracted": "x", "ok": "true", "user_id": "u0" },
     });
-    assert_eq!(body["data"]["result"][0]["values"][0][2], own);
+    assert_eq!(body["data"]["result"][0]["values"][0][2], line_labels);
 }
 
 #[tokio::test]
-async fn numbers_are_made_of_lines_at_whole_steps() {
+async fn metric_queries_are_evaluated_at_aligned_steps() {
     let cluster = cluster();
     let query = "sum by (city) (count_over_time({app=\"shop\"}[5s]))";
-    let found = result(&cluster, "query_range", query, "&start=6&end=11&step=5").await;
+    let found = query_result(&cluster, "query_range", query, "&start=6&end=11&step=5").await;
     let values = json!([[5, "5"], [10, "4"]]);
     assert_eq!(found[0], json!({"metric": {"city": "oslo"}, "values": [[5, "5"], [10, "4"]]}), "{found}");
     assert_eq!((&found[1]["values"], found.as_array().map(Vec::len)), (&values, Some(2)));
-    let found = result(&cluster, "query", "sum(count_over_time({app=\"shop\"}[1m]))", "&time=59.5").await;
+    let found =
+        query_result(&cluster, "query", "sum(count_over_time({app=\"shop\"}[1m]))", "&time=59.5").await;
     assert_eq!(found, json!([{"metric": {}, "value": [59.5, "20"]}]));
-    let found = result(&cluster, "query", "2 * 3", "&time=7").await;
+    let found = query_result(&cluster, "query", "2 * 3", "&time=7").await;
     assert_eq!(found, json!([7, "6"]));
-    let found = result(&cluster, "query_range", "2 * 3", "&start=0&end=2&step=1").await;
+    let found = query_result(&cluster, "query_range", "2 * 3", "&start=0&end=2&step=1").await;
     assert_eq!(found, json!([{"metric": {}, "values": [[0, "6"], [1, "6"], [2, "6"]]}]));
 }
 
 #[tokio::test]
-async fn forms_answer_as_urls_do() {
+async fn post_forms_match_get_requests() {
     let cluster = cluster();
     for (endpoint, parameters) in [
         ("query", "query=count_over_time(%7Bapp%3D%22shop%22%7D[1m])&time=60"),

@@ -12,10 +12,10 @@ use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::*;
 
-type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
+type TailSocket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 /// Starts an HTTP server for `cluster` and connects a tail client. `path` is the query string.
-async fn follow(cluster: &FakeCluster, path: &str) -> Socket {
+async fn connect_tail(cluster: &FakeCluster, path: &str) -> TailSocket {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("ws://{}/loki/api/v1/tail?{path}", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, cluster.router()).into_future());
@@ -25,7 +25,7 @@ async fn follow(cluster: &FakeCluster, path: &str) -> Socket {
 }
 
 /// Returns the next message that is not a ping.
-async fn next(socket: &mut Socket) -> Message {
+async fn next_message(socket: &mut TailSocket) -> Message {
     let next = async {
         loop {
             match socket.next().await.unwrap().unwrap() {
@@ -46,29 +46,34 @@ fn lines(message: &Message) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn new_lines_are_sent_as_they_come_and_each_once() {
+async fn sends_each_new_line_once() {
     let now = tricord_runtime::now_ms() / 1000;
-    let mut streams = vec![stream(&[("app", "x")], (1..=5).map(|at| (now - 10 + at, format!("line {at}"))))];
-    let cluster = cluster_of(&streams, (1, 1, 1), Config::default());
-    let mut socket = follow(&cluster, &format!("limit=2&query={}", escaped("{app=\"x\"}"))).await;
-    assert_eq!(lines(&next(&mut socket).await), ["line 4", "line 5"]);
+    let mut streams =
+        vec![stream(&[("app", "x")], (1..=5).map(|index| (now - 10 + index, format!("line {index}"))))];
+    let cluster = cluster_with_streams(&streams, (1, 1, 1), Config::default());
+    let mut socket = connect_tail(&cluster, &format!("limit=2&query={}", url_encode("{app=\"x\"}"))).await;
+    assert_eq!(lines(&next_message(&mut socket).await), ["line 4", "line 5"]);
     // The second line arrives late and is identical to a line that was already sent.
     for (seconds, text) in [(now - 2, "line 6"), (now - 5, "line 5")] {
-        streams[0].lines.push(Line { time_ns: seconds * SECOND, text: text.to_owned(), metadata: vec![] });
+        streams[0].lines.push(TestLine {
+            time_ns: seconds * NANOS_PER_SECOND,
+            text: text.to_owned(),
+            metadata: vec![],
+        });
     }
     cluster.nodes[0].logs.lock().streams = streams;
-    assert_eq!(lines(&next(&mut socket).await), ["line 5", "line 6"]);
+    assert_eq!(lines(&next_message(&mut socket).await), ["line 5", "line 6"]);
 }
 
 #[tokio::test]
 async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() {
     let now = tricord_runtime::now_ms() / 1000;
     let mut streams = vec![stream(&[("app", "x")], [(now - 5, "first".to_owned())])];
-    let cluster = cluster_of(&streams, (1, 1, 1), Config::default());
-    let mut socket = follow(&cluster, &format!("query={}", escaped("{app=\"x\"}"))).await;
-    assert_eq!(lines(&next(&mut socket).await), ["first"]);
-    let line = |seconds: i64, text: &str| Line {
-        time_ns: seconds * SECOND,
+    let cluster = cluster_with_streams(&streams, (1, 1, 1), Config::default());
+    let mut socket = connect_tail(&cluster, &format!("query={}", url_encode("{app=\"x\"}"))).await;
+    assert_eq!(lines(&next_message(&mut socket).await), ["first"]);
+    let line = |seconds: i64, text: &str| TestLine {
+        time_ns: seconds * NANOS_PER_SECOND,
         text: text.to_owned(),
         metadata: vec![],
     };
@@ -77,33 +82,36 @@ async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() 
     cluster.nodes[0].logs.lock().streams = streams;
     let mut received: Vec<String> = Vec::new();
     while received.last().is_none_or(|text| text != "last") {
-        received.extend(lines(&next(&mut socket).await));
+        received.extend(lines(&next_message(&mut socket).await));
     }
     assert_eq!(received.iter().filter(|text| *text == "equal").count(), 50_000);
 }
 
 #[tokio::test]
-async fn a_missing_shard_is_reported_until_it_is_back() {
-    let cluster = cluster_of(&example(), (2, 2, 1), Config::default());
-    *cluster.nodes[1].refusals.lock() = vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
-    let mut socket = follow(&cluster, &format!("query={}", escaped("{app=\"x\"}"))).await;
-    for warnings in [json!(["partial answer: shard 1 has no live replica"]), json!([])] {
-        let body: Value = serde_json::from_str(next(&mut socket).await.to_text().unwrap()).unwrap();
+async fn reports_missing_shard_until_it_recovers() {
+    let cluster = cluster_with_streams(&example_streams(), (2, 2, 1), Config::default());
+    *cluster.nodes[1].injected_errors.lock() =
+        vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
+    let mut socket = connect_tail(&cluster, &format!("query={}", url_encode("{app=\"x\"}"))).await;
+    for warnings in [json!(["partial result: shard 1 has no live replica"]), json!([])] {
+        let body: Value = serde_json::from_str(next_message(&mut socket).await.to_text().unwrap()).unwrap();
         assert_eq!(body, json!({"streams": [], "warnings": warnings}));
-        cluster.nodes[1].refusals.lock().clear();
+        cluster.nodes[1].injected_errors.lock().clear();
     }
 }
 
 #[tokio::test]
-async fn a_question_that_cannot_be_followed_is_told_so() {
+async fn failed_query_closes_socket_with_reason() {
     let config = Config { max_partial_bytes: tricord_model::ByteSize::new(10), ..Config::default() };
     let now = tricord_runtime::now_ms() / 1000;
     let streams = [stream(&[("app", "x")], [(now - 5, "a line".to_owned())])];
-    let cluster = cluster_of(&streams, (1, 1, 1), config);
-    let mut socket = follow(&cluster, &format!("query={}", escaped("{app=\"x\"}"))).await;
-    let Message::Close(Some(frame)) = next(&mut socket).await else { panic!("it goes on") };
+    let cluster = cluster_with_streams(&streams, (1, 1, 1), config);
+    let mut socket = connect_tail(&cluster, &format!("query={}", url_encode("{app=\"x\"}"))).await;
+    let Message::Close(Some(frame)) = next_message(&mut socket).await else {
+        panic!("expected a close frame")
+    };
     assert_eq!(u16::from(frame.code), 1011);
     assert!(frame.reason.contains("more than 10 bytes"), "{}", frame.reason);
-    let (status, _, text) = ask(&cluster, "/api/v1/tail?query=%7Bapp%3D%22x%22%7D").await;
-    assert!(status.is_client_error(), "it is no websocket: {text}");
+    let (status, _, text) = loki_get(&cluster, "/api/v1/tail?query=%7Bapp%3D%22x%22%7D").await;
+    assert!(status.is_client_error(), "a request without a WebSocket upgrade must fail: {text}");
 }

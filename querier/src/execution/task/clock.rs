@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 
 /// A stopwatch for wall-clock and CPU time. It must be read on the thread that started it.
-pub(super) struct Clock {
+pub(super) struct ThreadClock {
     started: Instant,
-    cpu: Duration,
+    cpu_at_start: Duration,
 }
 
-impl Clock {
+impl ThreadClock {
     pub(super) fn start() -> Self {
-        Self { started: Instant::now(), cpu: cpu() }
+        Self { started: Instant::now(), cpu_at_start: thread_cpu_time() }
     }
 
     /// Returns the wall-clock time and this thread's CPU time since the start.
-    pub(super) fn read(&self) -> (Duration, Duration) {
-        (self.started.elapsed(), cpu().saturating_sub(self.cpu))
+    pub(super) fn elapsed(&self) -> (Duration, Duration) {
+        (self.started.elapsed(), thread_cpu_time().saturating_sub(self.cpu_at_start))
     }
 }
 
 /// Returns the total CPU time that this thread has used.
-fn cpu() -> Duration {
+fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
@@ -34,20 +34,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_is_not_working() {
-        let clock = Clock::start();
-        let (_sender, never) = std::sync::mpsc::channel::<()>();
-        assert!(never.recv_timeout(Duration::from_millis(30)).is_err());
-        let (took, computed) = clock.read();
-        assert!(took >= Duration::from_millis(30) && computed < took / 2, "{computed:?} of {took:?}");
+    fn waiting_does_not_count_as_cpu_time() {
+        let clock = ThreadClock::start();
+        let (_sender, receiver) = std::sync::mpsc::channel::<()>();
+        assert!(receiver.recv_timeout(Duration::from_millis(30)).is_err());
+        let (wall_time, cpu_time) = clock.elapsed();
+        assert!(
+            wall_time >= Duration::from_millis(30) && cpu_time < wall_time / 2,
+            "{cpu_time:?} of {wall_time:?}"
+        );
     }
 
     #[test]
-    fn working_is_seen() {
-        let clock = Clock::start();
-        while clock.read().1 < Duration::from_millis(5) {
+    fn computation_counts_as_cpu_time() {
+        let clock = ThreadClock::start();
+        while clock.elapsed().1 < Duration::from_millis(5) {
             black_box((0..1000_u64).sum::<u64>());
         }
-        assert!(clock.read().0 >= Duration::from_millis(5));
+        assert!(clock.elapsed().0 >= Duration::from_millis(5));
     }
 }

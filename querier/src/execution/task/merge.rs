@@ -2,7 +2,7 @@
 
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
 use tricord_promql::aggregate::MergedGroups;
-use tricord_promql::eval::Notes;
+use tricord_promql::eval::AnnotationCollector;
 use tricord_runtime::fair_scheduler;
 use tricord_wire::Error;
 
@@ -10,118 +10,121 @@ use crate::execution::invalid;
 
 /// Merges the partials of several batches.
 pub(super) struct PartialMerger {
-    notes: Notes,
+    annotations: AnnotationCollector,
     stats: FragmentStats,
     truncated: bool,
-    body: Body,
+    body: MergedBody,
 }
 
-enum Body {
+enum MergedBody {
     Groups(MergedGroups),
     Other(PartialBody),
 }
 
 impl PartialMerger {
     pub(super) fn new(fragment: &Fragment, partial: Partial) -> Self {
-        let Partial { notes, stats, truncated, body } = partial;
+        let Partial { notes: annotations, stats, truncated, body } = partial;
         let aggregate = match &fragment.body {
             FragmentBody::Promql(promql) => promql.aggregate.as_ref(),
             _ => None,
         };
         let body = match (body, aggregate) {
             (PartialBody::Groups(groups), Some(spec)) => {
-                Body::Groups(MergedGroups::of_distinct(spec.op, groups))
+                MergedBody::Groups(MergedGroups::from_distinct(spec.op, groups))
             }
-            (body, _) => Body::Other(body),
+            (body, _) => MergedBody::Other(body),
         };
-        Self { notes, stats, truncated, body }
+        Self { annotations, stats, truncated, body }
     }
 
-    pub(super) fn with(mut self, partial: Partial) -> Result<Self, Error> {
-        self.notes.merge(partial.notes);
+    pub(super) fn merge_partial(mut self, partial: Partial) -> Result<Self, Error> {
+        self.annotations.merge(partial.notes);
         self.stats.add(&partial.stats);
         // All batches use the fragment's step grid, so their per-step statistics can be added.
-        if let Some(more) = partial.stats.steps {
+        if let Some(incoming) = partial.stats.steps {
             match &mut self.stats.steps {
-                Some(steps) => steps.add(&more),
-                none => *none = Some(more),
+                Some(steps) => steps.add(&incoming),
+                none => *none = Some(incoming),
             }
         }
         self.truncated |= partial.truncated;
         match (&mut self.body, partial.body) {
-            (Body::Groups(groups), PartialBody::Groups(more)) => {
-                groups.add(more).map_err(|error| invalid(error.to_string()))?;
+            (MergedBody::Groups(groups), PartialBody::Groups(incoming)) => {
+                groups.add(incoming).map_err(|error| invalid(error.to_string()))?;
             }
-            (Body::Other(body), more) => extend(body, more)?,
-            _ => return Err(mixed()),
+            (MergedBody::Other(body), incoming) => extend(body, incoming)?,
+            _ => return Err(mismatched_kinds_error()),
         }
         Ok(self)
     }
 
-    pub(super) fn and(self, other: Self) -> Result<Self, Error> {
+    pub(super) fn merge(self, other: Self) -> Result<Self, Error> {
         let body = match other.body {
-            Body::Groups(groups) => PartialBody::Groups(groups.finish()),
-            Body::Other(body) => body,
+            MergedBody::Groups(groups) => PartialBody::Groups(groups.finish()),
+            MergedBody::Other(body) => body,
         };
-        let Self { notes, stats, truncated, .. } = other;
-        self.with(Partial { notes, stats, truncated, body })
+        let Self { annotations, stats, truncated, .. } = other;
+        self.merge_partial(Partial { notes: annotations, stats, truncated, body })
     }
 
     /// Returns the merged body, unless it consists of aggregation groups.
-    pub(super) fn list(&mut self) -> Option<&mut PartialBody> {
+    pub(super) fn list_body_mut(&mut self) -> Option<&mut PartialBody> {
         match &mut self.body {
-            Body::Groups(_) => None,
-            Body::Other(body) => Some(body),
+            MergedBody::Groups(_) => None,
+            MergedBody::Other(body) => Some(body),
         }
     }
 
     pub(super) fn finish(self) -> Partial {
         let body = match self.body {
-            Body::Groups(groups) => PartialBody::Groups(groups.finish()),
-            Body::Other(body) => sorted(body),
+            MergedBody::Groups(groups) => PartialBody::Groups(groups.finish()),
+            MergedBody::Other(body) => sort_body(body),
         };
-        Partial { notes: self.notes, stats: self.stats, truncated: self.truncated, body }
+        Partial { notes: self.annotations, stats: self.stats, truncated: self.truncated, body }
     }
 }
 
-fn mixed() -> Error {
-    Error::new(tricord_wire::ErrorKind::Internal, "the shards of a fragment answered in different kinds")
+fn mismatched_kinds_error() -> Error {
+    Error::new(
+        tricord_wire::ErrorKind::Internal,
+        "the shards of a fragment returned different kinds of partial results",
+    )
 }
 
-fn extend(body: &mut PartialBody, more: PartialBody) -> Result<(), Error> {
-    match (body, more) {
-        (PartialBody::Columns(all), PartialBody::Columns(more)) => all.extend(more),
-        (PartialBody::Raw(all), PartialBody::Raw(more)) => all.extend(more),
-        (PartialBody::Names(all), PartialBody::Names(more)) => all.extend(more),
-        (PartialBody::Series(all), PartialBody::Series(more)) => all.extend(more),
-        (PartialBody::LogLines(all), PartialBody::LogLines(more)) => all.append(more),
-        (PartialBody::LogSeries(all), PartialBody::LogSeries(more)) => all.merge(more),
-        (PartialBody::LogStreams(all), PartialBody::LogStreams(more)) => all.extend(more),
-        (PartialBody::LogTotals(all), PartialBody::LogTotals(more)) => all.add(&more),
-        (PartialBody::Operations(all), PartialBody::Operations(more)) => all.extend(more),
-        (PartialBody::SpanSeries(all), PartialBody::SpanSeries(more)) => all.merge(more),
-        _ => return Err(mixed()),
+fn extend(body: &mut PartialBody, incoming: PartialBody) -> Result<(), Error> {
+    match (body, incoming) {
+        (PartialBody::Columns(merged), PartialBody::Columns(incoming)) => merged.extend(incoming),
+        (PartialBody::Raw(merged), PartialBody::Raw(incoming)) => merged.extend(incoming),
+        (PartialBody::Names(merged), PartialBody::Names(incoming)) => merged.extend(incoming),
+        (PartialBody::Series(merged), PartialBody::Series(incoming)) => merged.extend(incoming),
+        (PartialBody::LogLines(merged), PartialBody::LogLines(incoming)) => merged.append(incoming),
+        (PartialBody::LogSeries(merged), PartialBody::LogSeries(incoming)) => merged.merge(incoming),
+        (PartialBody::LogStreams(merged), PartialBody::LogStreams(incoming)) => merged.extend(incoming),
+        (PartialBody::LogTotals(merged), PartialBody::LogTotals(incoming)) => merged.add(&incoming),
+        (PartialBody::Operations(merged), PartialBody::Operations(incoming)) => merged.extend(incoming),
+        (PartialBody::SpanSeries(merged), PartialBody::SpanSeries(incoming)) => merged.merge(incoming),
+        _ => return Err(mismatched_kinds_error()),
     }
     Ok(())
 }
 
 /// Sorts the concatenated lists of all batches. Removes duplicate names, label sets and operations.
-fn sorted(mut body: PartialBody) -> PartialBody {
+fn sort_body(mut body: PartialBody) -> PartialBody {
     match &mut body {
-        PartialBody::Columns(all) => fair_scheduler::sort_by(all, |a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Raw(all) => fair_scheduler::sort_by(all, |a, b| a.0.cmp(&b.0)),
-        PartialBody::Names(all) => {
-            all.sort();
-            all.dedup();
+        PartialBody::Columns(merged) => fair_scheduler::sort_by(merged, |a, b| a.labels.cmp(&b.labels)),
+        PartialBody::Raw(merged) => fair_scheduler::sort_by(merged, |a, b| a.0.cmp(&b.0)),
+        PartialBody::Names(merged) => {
+            merged.sort();
+            merged.dedup();
         }
-        PartialBody::Series(all) => {
-            fair_scheduler::sort_by(all, Ord::cmp);
-            all.dedup();
+        PartialBody::Series(merged) => {
+            fair_scheduler::sort_by(merged, Ord::cmp);
+            merged.dedup();
         }
-        PartialBody::LogStreams(all) => all.sort_by(|a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Operations(all) => {
-            all.sort();
-            all.dedup();
+        PartialBody::LogStreams(merged) => merged.sort_by(|a, b| a.labels.cmp(&b.labels)),
+        PartialBody::Operations(merged) => {
+            merged.sort();
+            merged.dedup();
         }
         _ => {}
     }

@@ -9,27 +9,27 @@ use foldhash::fast::RandomState;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_storage::{self as storage, traces::sort_spans};
 use tricord_traceql::ast::{Attribute, Scope};
-use tricord_traceql::spans::{Head, Spans as Known, Values};
+use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource};
 
-use super::records::{Records, beside_heads, told_by_head};
-use super::span_source::Spans;
+use super::records::{RecordSpans, intrinsic_from_header, required_columns};
+use super::span_source::SpanReader;
 
 /// A trace whose encoded spans exceed this size is projected to the columns that the query needs.
-const LARGE_BYTES: usize = 16 << 20;
+const LARGE_TRACE_BYTES: usize = 16 << 20;
 
 /// A trace assembled from several locations.
 pub(super) enum AssembledTrace {
     /// The complete spans, as they were received.
-    Whole(Vec<SpanRecord>),
-    Large(ProjectedTrace),
+    Full(Vec<SpanRecord>),
+    Projected(ProjectedTrace),
 }
 
 impl AssembledTrace {
     /// Calls `visit` with the spans of the trace.
-    pub(super) fn read<T>(&self, read: impl FnOnce(&dyn Known) -> T) -> T {
+    pub(super) fn with_spans<T>(&self, visit: impl FnOnce(&dyn SpanSource) -> T) -> T {
         match self {
-            Self::Whole(spans) => read(&Records(spans)),
-            Self::Large(large) => read(large),
+            Self::Full(spans) => visit(&RecordSpans(spans)),
+            Self::Projected(projected) => visit(projected),
         }
     }
 }
@@ -40,99 +40,99 @@ impl AssembledTrace {
 /// `on_span` is called once for each span, before it is projected.
 ///
 /// # Errors
-/// Returns [`storage::Error::Limit`] if `attributes` is `None` and the spans exceed `max_bytes`.
-pub(super) fn join(
-    source: &dyn Spans,
+/// Returns [`storage::Error::QueryLimit`] if `attributes` is `None` and the spans exceed `max_bytes`.
+pub(super) fn assemble_trace(
+    source: &dyn SpanReader,
     id: &TraceId,
     range: (u64, u64),
-    asked: Option<&BTreeSet<Attribute>>,
+    attributes: Option<&BTreeSet<Attribute>>,
     max_bytes: u64,
-    see: &mut dyn FnMut(&SpanRecord),
+    on_span: &mut dyn FnMut(&SpanRecord),
 ) -> Result<AssembledTrace, storage::Error> {
-    let (mut whole, mut bytes, mut large) = (Vec::new(), 0, None::<ProjectedTrace>);
-    source.trace_parts(id, range, &mut |mut spans| {
+    let (mut full_spans, mut bytes, mut projected) = (Vec::new(), 0, None::<ProjectedTrace>);
+    source.visit_trace(id, range, &mut |mut spans| {
         bytes += spans.iter().map(|span| span.span.len()).sum::<usize>();
-        if asked.is_none() && bytes as u64 > max_bytes {
-            return Err(storage::Error::Limit { what: "partial_bytes", limit: max_bytes });
+        if attributes.is_none() && bytes as u64 > max_bytes {
+            return Err(storage::Error::QueryLimit { resource: "partial_bytes", limit: max_bytes });
         }
-        match asked.filter(|_| bytes > LARGE_BYTES) {
-            Some(asked) => {
-                let large = large.get_or_insert_with(|| ProjectedTrace::new(*id, asked));
-                for span in whole.drain(..).chain(spans) {
-                    if large.add(&span) {
-                        see(&span);
+        match attributes.filter(|_| bytes > LARGE_TRACE_BYTES) {
+            Some(attributes) => {
+                let projected = projected.get_or_insert_with(|| ProjectedTrace::new(*id, attributes));
+                for span in full_spans.drain(..).chain(spans) {
+                    if projected.add(&span) {
+                        on_span(&span);
                     }
                 }
-                whole.shrink_to_fit();
+                full_spans.shrink_to_fit();
             }
-            None => whole.append(&mut spans),
+            None => full_spans.append(&mut spans),
         }
         Ok(())
     })?;
-    if let Some(large) = large {
-        return Ok(AssembledTrace::Large(large.sorted()));
+    if let Some(projected) = projected {
+        return Ok(AssembledTrace::Projected(projected.into_sorted()));
     }
-    sort_spans(&mut whole);
-    whole.iter().for_each(see);
-    Ok(AssembledTrace::Whole(whole))
+    sort_spans(&mut full_spans);
+    full_spans.iter().for_each(on_span);
+    Ok(AssembledTrace::Full(full_spans))
 }
 
 /// The dictionary-encoded values of one attribute.
 #[derive(Default)]
-struct Column {
+struct DictionaryColumn {
     /// An index into `values` for each span, or for each event or link.
     codes: Vec<u32>,
-    values: Vec<Values<'static>>,
+    values: Vec<AttributeValues<'static>>,
     /// Maps the hash of a value to its index in `values`.
-    places: HashMap<u64, u32, RandomState>,
+    code_by_hash: HashMap<u64, u32, RandomState>,
 }
 
-impl Column {
-    fn push(&mut self, found: Values<'_>) {
-        let hash = self.places.hasher().hash_one(found.items.as_slice());
-        let known = self.places.get(&hash).copied();
-        let known =
-            known.filter(|code| self.values[*code as usize].items.as_slice() == found.items.as_slice());
-        self.codes.push(known.unwrap_or_else(|| {
-            self.values.push(found.into_owned());
+impl DictionaryColumn {
+    fn push(&mut self, values: AttributeValues<'_>) {
+        let hash = self.code_by_hash.hasher().hash_one(values.items.as_slice());
+        let existing = self.code_by_hash.get(&hash).copied();
+        let existing =
+            existing.filter(|code| self.values[*code as usize].items.as_slice() == values.items.as_slice());
+        self.codes.push(existing.unwrap_or_else(|| {
+            self.values.push(values.into_owned());
             let code = self.values.len() as u32 - 1;
-            self.places.insert(hash, code);
+            self.code_by_hash.insert(hash, code);
             code
         }));
     }
 
-    fn value(&self, at: usize) -> Values<'_> {
-        let value = self.codes.get(at).and_then(|code| self.values.get(*code as usize));
-        value.map_or_else(Values::default, Values::borrowed)
+    fn value(&self, index: usize) -> AttributeValues<'_> {
+        let value = self.codes.get(index).and_then(|code| self.values.get(*code as usize));
+        value.map_or_else(AttributeValues::default, AttributeValues::borrowed)
     }
 }
 
 /// The columns of a large trace that a query needs.
 pub(super) struct ProjectedTrace {
     id: TraceId,
-    heads: Vec<Head>,
+    heads: Vec<SpanHeader>,
     /// The sampling weight of each span: the number of spans that it represents.
     weights: Vec<u64>,
     /// Span indexes sorted by start time. All other vectors are in insertion order.
     order: Vec<u32>,
-    columns: Vec<(Attribute, Column)>,
+    columns: Vec<(Attribute, DictionaryColumn)>,
     /// For events and for links, the end offset of each span's entries in the columns.
-    members: Vec<(Scope, Vec<u32>)>,
+    member_ends: Vec<(Scope, Vec<u32>)>,
     seen: HashSet<u64, RandomState>,
 }
 
 impl ProjectedTrace {
     /// Creates an empty trace with columns for `attributes` and for the fields that every result includes.
-    pub(super) fn new(id: TraceId, asked: &BTreeSet<Attribute>) -> Self {
-        let all = beside_heads(asked);
-        let scopes: BTreeSet<Scope> = all.iter().filter_map(|attribute| attribute.of_many()).collect();
+    pub(super) fn new(id: TraceId, attributes: &BTreeSet<Attribute>) -> Self {
+        let needed = required_columns(attributes);
+        let scopes: BTreeSet<Scope> = needed.iter().filter_map(|attribute| attribute.of_many()).collect();
         Self {
             id,
             heads: Vec::new(),
             weights: Vec::new(),
             order: Vec::new(),
-            columns: all.into_iter().map(|attribute| (attribute, Column::default())).collect(),
-            members: scopes.into_iter().map(|scope| (scope, Vec::new())).collect(),
+            columns: needed.into_iter().map(|attribute| (attribute, DictionaryColumn::default())).collect(),
+            member_ends: scopes.into_iter().map(|scope| (scope, Vec::new())).collect(),
             seen: HashSet::default(),
         }
     }
@@ -144,64 +144,66 @@ impl ProjectedTrace {
         if !self.seen.insert(hash) {
             return false;
         }
-        let span = Records(from_ref(record));
-        self.heads.push(span.head(0));
+        let span = RecordSpans(from_ref(record));
+        self.heads.push(span.header(0));
         self.weights.push(span.weight(0));
         for (attribute, column) in &mut self.columns {
-            let members = attribute.of_many().map_or(1, |scope| span.members(0, scope));
+            let members = attribute.of_many().map_or(1, |scope| span.member_count(0, scope));
             (0..members).for_each(|member| column.push(span.values(0, attribute, member)));
         }
-        for (scope, ends) in &mut self.members {
-            let begin = ends.last().copied().unwrap_or(0);
-            ends.push(begin + span.members(0, *scope) as u32);
+        for (scope, ends) in &mut self.member_ends {
+            let start = ends.last().copied().unwrap_or(0);
+            ends.push(start + span.member_count(0, *scope) as u32);
         }
         true
     }
 
     /// Sorts the spans by start time and frees the deduplication state. Call this after the last span was
     /// added.
-    pub(super) fn sorted(mut self) -> Self {
+    pub(super) fn into_sorted(mut self) -> Self {
         self.order = (0..self.heads.len() as u32).collect();
-        self.order.sort_by_key(|at| {
-            let head = &self.heads[*at as usize];
+        self.order.sort_by_key(|index| {
+            let head = &self.heads[*index as usize];
             (head.start_ns, head.id, head.is_server, head.end_ns)
         });
         self.seen = HashSet::default();
-        self.columns.iter_mut().for_each(|(_, column)| column.places = HashMap::default());
+        self.columns.iter_mut().for_each(|(_, column)| column.code_by_hash = HashMap::default());
         self
     }
 
     /// Returns the column range that holds a span's events or links.
-    fn range(&self, at: usize, of: Scope) -> std::ops::Range<usize> {
-        let ends = self.members.iter().find(|(scope, _)| *scope == of).map(|(_, ends)| ends);
-        let end = |at: Option<usize>| at.and_then(|at| ends?.get(at)).map_or(0, |end| *end as usize);
-        end(at.checked_sub(1))..end(Some(at))
+    fn member_range(&self, index: usize, member_scope: Scope) -> std::ops::Range<usize> {
+        let ends = self.member_ends.iter().find(|(scope, _)| *scope == member_scope).map(|(_, ends)| ends);
+        let end =
+            |index: Option<usize>| index.and_then(|index| ends?.get(index)).map_or(0, |end| *end as usize);
+        end(index.checked_sub(1))..end(Some(index))
     }
 }
 
-impl Known for ProjectedTrace {
-    fn count(&self) -> usize {
+impl SpanSource for ProjectedTrace {
+    fn span_count(&self) -> usize {
         self.order.len()
     }
 
-    fn head(&self, span: usize) -> Head {
+    fn header(&self, span: usize) -> SpanHeader {
         self.heads[self.order[span] as usize]
     }
 
-    fn members(&self, span: usize, scope: Scope) -> usize {
-        self.range(self.order[span] as usize, scope).len()
+    fn member_count(&self, span: usize, scope: Scope) -> usize {
+        self.member_range(self.order[span] as usize, scope).len()
     }
 
-    fn values(&self, span: usize, attribute: &Attribute, member: usize) -> Values<'_> {
-        let at = self.order[span] as usize;
+    fn values(&self, span: usize, attribute: &Attribute, member: usize) -> AttributeValues<'_> {
+        let index = self.order[span] as usize;
         if let Attribute::Intrinsic(field) = attribute
-            && let Some(value) = told_by_head(&self.id, &self.heads[at], *field)
+            && let Some(value) = intrinsic_from_header(&self.id, &self.heads[index], *field)
         {
             return value.into();
         }
-        let column = self.columns.iter().find(|(of, _)| of == attribute).map(|(_, column)| column);
-        let place = attribute.of_many().map_or(at, |scope| self.range(at, scope).start + member);
-        column.map_or_else(Values::default, |column| column.value(place))
+        let column = self.columns.iter().find(|(key, _)| key == attribute).map(|(_, column)| column);
+        let offset =
+            attribute.of_many().map_or(index, |scope| self.member_range(index, scope).start + member);
+        column.map_or_else(AttributeValues::default, |column| column.value(offset))
     }
 
     fn weight(&self, span: usize) -> u64 {
@@ -209,7 +211,7 @@ impl Known for ProjectedTrace {
     }
 
     /// Only `compare()` queries list attribute names, and they run on complete spans.
-    fn names(&self, _: usize, _: Scope) -> Vec<&str> {
+    fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }
 }

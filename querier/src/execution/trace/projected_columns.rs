@@ -7,94 +7,96 @@ use std::ops::Range;
 use tricord_model::TraceId;
 use tricord_storage as storage;
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
-use tricord_traceql::columns::{Column, Columns};
-use tricord_traceql::spans::{Head, Spans as Known, Values};
+use tricord_traceql::columns::{DictionaryColumn, SpanColumns};
+use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource};
 use tricord_traceql::value::{Kind, Value};
 
-use super::records::{beside_heads, told_by_head};
-use super::span_source::{Columnar, SpanSource};
+use super::records::{intrinsic_from_header, required_columns};
+use super::span_source::{BlockColumns, ScanBatch};
 
 /// The columns of a block that a query needs.
 pub(super) struct ProjectedColumns {
-    heads: Vec<Head>,
-    columns: Vec<(Attribute, Column)>,
+    heads: Vec<SpanHeader>,
+    columns: Vec<(Attribute, DictionaryColumn)>,
 }
 
 impl ProjectedColumns {
     /// Reads the columns for `attributes` and for the fields that every result includes. Returns `None` if
     /// the columns cannot supply all of them.
     pub(super) fn read(
-        part: &mut SpanSource<'_>,
-        asked: &BTreeSet<Attribute>,
+        batch: &mut ScanBatch<'_>,
+        attributes: &BTreeSet<Attribute>,
     ) -> Result<Option<Self>, storage::Error> {
-        let SpanSource::Block(block) = part else { return Ok(None) };
+        let ScanBatch::Block(block) = batch else { return Ok(None) };
         // Spans that are stored verbatim have no values in the columns.
-        if !block.whole()?.is_empty() {
+        if !block.verbatim_rows()?.is_empty() {
             return Ok(None);
         }
         let kind = Attribute::Intrinsic(Intrinsic::Kind);
-        let mut all = beside_heads(asked);
-        all.insert(kind.clone());
-        let mut columns = Vec::with_capacity(all.len());
-        for attribute in all {
-            let Some(column) = Columnar(block).column(&attribute)? else { return Ok(None) };
+        let mut needed = required_columns(attributes);
+        needed.insert(kind.clone());
+        let mut columns = Vec::with_capacity(needed.len());
+        for attribute in needed {
+            let Some(column) = BlockColumns(block).column(&attribute)? else { return Ok(None) };
             columns.push((attribute, column));
         }
-        let is_server = |values: &Values<'_>| values.items.first() == Some(&Value::Kind(Kind::Server));
+        let is_server =
+            |values: &AttributeValues<'_>| values.items.first() == Some(&Value::Kind(Kind::Server));
         let kinds = columns.iter().find(|(attribute, _)| *attribute == kind);
-        let servers = |row: usize| kinds.is_some_and(|(_, of)| is_server(&of.values[of.codes[row] as usize]));
-        let head = |(row, head): (usize, &storage::traces::SpanHead)| Head {
+        let is_server_row =
+            |row: usize| kinds.is_some_and(|(_, kinds)| is_server(&kinds.values[kinds.codes[row] as usize]));
+        let head = |(row, head): (usize, &storage::traces::SpanHeader)| SpanHeader {
             id: head.id,
-            parent: head.parent.unwrap_or_default(),
-            is_server: servers(row),
+            parent_id: head.parent.unwrap_or_default(),
+            is_server: is_server_row(row),
             start_ns: head.start_ns,
             end_ns: head.end_ns,
         };
-        let heads = block.heads().iter().enumerate().map(head).collect();
+        let heads = block.headers().iter().enumerate().map(head).collect();
         Ok(Some(Self { heads, columns }))
     }
 
     /// Returns a view of the trace that occupies `rows`.
     pub(super) fn trace(&self, id: TraceId, rows: Range<usize>) -> ProjectedBlockTrace<'_> {
-        ProjectedBlockTrace { all: self, id, rows }
+        ProjectedBlockTrace { block: self, id, rows }
     }
 }
 
 /// One trace within [`ProjectedColumns`].
 pub(super) struct ProjectedBlockTrace<'a> {
-    all: &'a ProjectedColumns,
+    block: &'a ProjectedColumns,
     id: TraceId,
     rows: Range<usize>,
 }
 
-impl Known for ProjectedBlockTrace<'_> {
-    fn count(&self) -> usize {
+impl SpanSource for ProjectedBlockTrace<'_> {
+    fn span_count(&self) -> usize {
         self.rows.len()
     }
 
-    fn head(&self, span: usize) -> Head {
-        self.all.heads[self.rows.start + span]
+    fn header(&self, span: usize) -> SpanHeader {
+        self.block.heads[self.rows.start + span]
     }
 
     /// Queries on events and links never use projected columns.
-    fn members(&self, _: usize, _: Scope) -> usize {
+    fn member_count(&self, _: usize, _: Scope) -> usize {
         0
     }
 
-    fn values(&self, span: usize, attribute: &Attribute, _: usize) -> Values<'_> {
+    fn values(&self, span: usize, attribute: &Attribute, _: usize) -> AttributeValues<'_> {
         if let Attribute::Intrinsic(field) = attribute
-            && let Some(value) = told_by_head(&self.id, &self.head(span), *field)
+            && let Some(value) = intrinsic_from_header(&self.id, &self.header(span), *field)
         {
             return value.into();
         }
-        let column = self.all.columns.iter().find(|(of, _)| of == attribute);
-        column.map_or_else(Values::default, |(_, column)| {
+        let column = self.block.columns.iter().find(|(key, _)| key == attribute);
+        column.map_or_else(AttributeValues::default, |(_, column)| {
             column.values[column.codes[self.rows.start + span] as usize].borrowed()
         })
     }
 
     /// Only `compare()` queries list attribute names, and they are not searches.
-    fn names(&self, _: usize, _: Scope) -> Vec<&str> {
+    fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }
 }

@@ -8,34 +8,38 @@ use prost::Message;
 use smallvec::SmallVec;
 use tricord_model::{SpanRecord, TraceId, span_weight};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
-use tricord_traceql::spans::{Head, SERVICE_NAME, Spans, Values, service_name};
-use tricord_traceql::value::{Kind, Status, Value, duration_text};
+use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSource, service_name};
+use tricord_traceql::value::{Kind, Status, Value, format_duration};
 
-use super::view::{self, Scalar, Scalars, span};
+use super::view::{self, ScalarValue, ScalarValues, span};
 
 /// The span records of one trace, or a single span.
-pub(super) struct Records<'a>(pub(super) &'a [SpanRecord]);
+pub(super) struct RecordSpans<'a>(pub(super) &'a [SpanRecord]);
 
 fn to_int(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-fn id(bytes: &[u8]) -> Value<'static> {
+fn span_id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).into())
 }
 
 /// Formats a trace ID as hex without leading zeros.
-fn trace_id(bytes: &[u8]) -> Value<'static> {
+fn trace_id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).trim_start_matches('0').to_owned().into())
 }
 
 /// Returns the value of an intrinsic if the trace ID and the span header determine it.
-pub(super) fn told_by_head(of: &TraceId, head: &Head, field: Intrinsic) -> Option<Value<'static>> {
+pub(super) fn intrinsic_from_header(
+    trace_id: &TraceId,
+    head: &SpanHeader,
+    field: Intrinsic,
+) -> Option<Value<'static>> {
     Some(match field {
         Intrinsic::Duration => Value::Duration(to_int(head.end_ns.saturating_sub(head.start_ns))),
-        Intrinsic::SpanId => id(&head.id),
-        Intrinsic::ParentId => id(&head.parent),
-        Intrinsic::TraceId => trace_id(&of.0),
+        Intrinsic::SpanId => span_id_value(&head.id),
+        Intrinsic::ParentId => span_id_value(&head.parent_id),
+        Intrinsic::TraceId => trace_id_value(&trace_id.0),
         Intrinsic::StartTime => Value::Int(to_int(head.start_ns)),
         Intrinsic::EndTime => Value::Int(to_int(head.end_ns)),
         _ => return None,
@@ -44,56 +48,59 @@ pub(super) fn told_by_head(of: &TraceId, head: &Head, field: Intrinsic) -> Optio
 
 /// Returns the columns that a projection needs: `attributes` plus the name, status and service, which every
 /// result includes. Intrinsics that the span header supplies are excluded.
-pub(super) fn beside_heads(asked: &BTreeSet<Attribute>) -> BTreeSet<Attribute> {
-    let told = [Intrinsic::Name, Intrinsic::Status].map(Attribute::Intrinsic);
-    let mut all: BTreeSet<Attribute> = asked.iter().cloned().chain(told).chain([service_name()]).collect();
-    all.retain(|attribute| match attribute {
-        Attribute::Intrinsic(field) => told_by_head(&TraceId::default(), &Head::default(), *field).is_none(),
+pub(super) fn required_columns(attributes: &BTreeSet<Attribute>) -> BTreeSet<Attribute> {
+    let always_needed = [Intrinsic::Name, Intrinsic::Status].map(Attribute::Intrinsic);
+    let mut needed: BTreeSet<Attribute> =
+        attributes.iter().cloned().chain(always_needed).chain([service_name()]).collect();
+    needed.retain(|attribute| match attribute {
+        Attribute::Intrinsic(field) => {
+            intrinsic_from_header(&TraceId::default(), &SpanHeader::default(), *field).is_none()
+        }
         _ => true,
     });
-    all
+    needed
 }
 
 /// Decodes an `AnyValue`. Maps and byte strings yield no values because TraceQL cannot compare them.
-pub(super) fn any_values(any_value: &[u8]) -> Values<'_> {
-    let mut scalars = Scalars::new();
-    view::scalars(any_value, &mut scalars);
+pub(super) fn decode_any_value(any_value: &[u8]) -> AttributeValues<'_> {
+    let mut scalars = ScalarValues::new();
+    view::push_scalars(any_value, &mut scalars);
     let value = |scalar| match scalar {
-        Scalar::Text(text) => Some(Value::text(text)),
-        Scalar::Int(number) => Some(Value::Int(number)),
-        Scalar::Float(number) => Some(Value::Float(number)),
-        Scalar::Bool(truth) => Some(Value::Bool(truth)),
-        Scalar::Id(_) | Scalar::Other(_) => None,
+        ScalarValue::Text(text) => Some(Value::text(text)),
+        ScalarValue::Int(number) => Some(Value::Int(number)),
+        ScalarValue::Float(number) => Some(Value::Float(number)),
+        ScalarValue::Bool(flag) => Some(Value::Bool(flag)),
+        ScalarValue::Id(_) | ScalarValue::Other(_) => None,
     };
     let items: SmallVec<[Value<'_>; 1]> = scalars.into_iter().filter_map(value).collect();
     // OTLP arrays must be homogeneous. A mixed array matches nothing.
     if items.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1])) {
-        return Values::default();
+        return AttributeValues::default();
     }
     // An array with one element is treated as a scalar.
-    Values { is_list: items.len() > 1, items }
+    AttributeValues { is_list: items.len() > 1, items }
 }
 
 /// Returns the values of the attribute `key` in a protobuf message, if it is present.
-fn attribute<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Values<'a>> {
-    view::attributes(message, number)
+fn find_attribute<'a>(message: &'a [u8], field_number: u32, key: &str) -> Option<AttributeValues<'a>> {
+    view::attributes(message, field_number)
         .find(|attribute| attribute.key == key)
-        .map(|found| any_values(found.value))
+        .map(|found| decode_any_value(found.value))
 }
 
-impl Records<'_> {
+impl RecordSpans<'_> {
     /// Returns a resource attribute in its original type.
-    pub(super) fn of_resource(&self, at: usize, key: &str) -> Values<'_> {
-        attribute(&self.0[at].resource, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
+    pub(super) fn resource_attribute(&self, index: usize, key: &str) -> AttributeValues<'_> {
+        find_attribute(&self.0[index].resource, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
     }
 
-    fn member(&self, span: usize, scope: Scope, member: usize) -> &[u8] {
-        let lists = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
-        view::messages(&self.0[span].span, lists).nth(member).unwrap_or_default()
+    fn event_or_link(&self, span: usize, scope: Scope, member: usize) -> &[u8] {
+        let list_field = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
+        view::messages(&self.0[span].span, list_field).nth(member).unwrap_or_default()
     }
 
-    fn field(&self, at: usize, field: Intrinsic, member: usize) -> Value<'_> {
-        let record = &self.0[at];
+    fn intrinsic(&self, index: usize, field: Intrinsic, member: usize) -> Value<'_> {
+        let record = &self.0[index];
         let bytes: &[u8] = &record.span;
         match field {
             Intrinsic::Duration => Value::Duration(to_int(record.end_ns.saturating_sub(record.start_ns))),
@@ -101,20 +108,28 @@ impl Records<'_> {
             Intrinsic::Status => Value::Status(Status::of_number(span::status_number(bytes))),
             Intrinsic::StatusMessage => Value::text(span::status_message(bytes)),
             Intrinsic::Kind => Value::Kind(Kind::of_number(span::kind_number(bytes))),
-            Intrinsic::SpanId => id(&record.span_id),
-            Intrinsic::ParentId => id(&self.head(at).parent),
-            Intrinsic::TraceId => trace_id(&record.trace_id.0),
-            Intrinsic::EventName => Value::text(view::text(self.member(at, Scope::Event, member), 2)),
-            Intrinsic::EventTimeSinceStart => {
-                let event_ns = view::number(self.member(at, Scope::Event, member), 1);
-                let after_ns = i128::from(event_ns) - i128::from(record.start_ns);
-                Value::Duration(after_ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+            Intrinsic::SpanId => span_id_value(&record.span_id),
+            Intrinsic::ParentId => span_id_value(&self.header(index).parent_id),
+            Intrinsic::TraceId => trace_id_value(&record.trace_id.0),
+            Intrinsic::EventName => {
+                Value::text(view::text(self.event_or_link(index, Scope::Event, member), 2))
             }
-            Intrinsic::LinkTraceId => trace_id(view::bytes(self.member(at, Scope::Link, member), 1)),
-            Intrinsic::LinkSpanId => id(view::bytes(self.member(at, Scope::Link, member), 2)),
-            Intrinsic::LinkState => Value::text(view::text(self.member(at, Scope::Link, member), 3)),
+            Intrinsic::EventTimeSinceStart => {
+                let event_ns = view::number(self.event_or_link(index, Scope::Event, member), 1);
+                let offset_ns = i128::from(event_ns) - i128::from(record.start_ns);
+                Value::Duration(offset_ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+            }
+            Intrinsic::LinkTraceId => {
+                trace_id_value(view::bytes(self.event_or_link(index, Scope::Link, member), 1))
+            }
+            Intrinsic::LinkSpanId => {
+                span_id_value(view::bytes(self.event_or_link(index, Scope::Link, member), 2))
+            }
+            Intrinsic::LinkState => {
+                Value::text(view::text(self.event_or_link(index, Scope::Link, member), 3))
+            }
             Intrinsic::EventTime => {
-                Value::Int(to_int(view::number(self.member(at, Scope::Event, member), 1)))
+                Value::Int(to_int(view::number(self.event_or_link(index, Scope::Event, member), 1)))
             }
             Intrinsic::StartTime => Value::Int(to_int(record.start_ns)),
             Intrinsic::EndTime => Value::Int(to_int(record.end_ns)),
@@ -134,55 +149,60 @@ impl Records<'_> {
     }
 }
 
-impl Spans for Records<'_> {
-    fn count(&self) -> usize {
+impl SpanSource for RecordSpans<'_> {
+    fn span_count(&self) -> usize {
         self.0.len()
     }
 
-    fn head(&self, span: usize) -> Head {
+    fn header(&self, span: usize) -> SpanHeader {
         let record = &self.0[span];
         let mut parent = [0; 8];
         if let Some(Ok(id)) = span::parent(&record.span).map(<[u8; 8]>::try_from) {
             parent = id;
         }
-        Head {
+        SpanHeader {
             id: record.span_id,
-            parent,
+            parent_id: parent,
             is_server: span::kind_number(&record.span) == 2,
             start_ns: record.start_ns,
             end_ns: record.end_ns,
         }
     }
 
-    fn members(&self, span: usize, scope: Scope) -> usize {
-        let lists = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
-        view::messages(&self.0[span].span, lists).count()
+    fn member_count(&self, span: usize, scope: Scope) -> usize {
+        let list_field = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
+        view::messages(&self.0[span].span, list_field).count()
     }
 
-    fn values(&self, at: usize, asked: &Attribute, member: usize) -> Values<'_> {
-        let record = &self.0[at];
-        let (scope, key) = match asked {
-            Attribute::Intrinsic(field) => return self.field(at, *field, member).into(),
+    fn values(&self, index: usize, requested: &Attribute, member: usize) -> AttributeValues<'_> {
+        let record = &self.0[index];
+        let (scope, key) = match requested {
+            Attribute::Intrinsic(field) => return self.intrinsic(index, *field, member).into(),
             Attribute::Named(scope, key) => (*scope, key.as_str()),
             // Parent attributes are resolved through the trace tree.
-            Attribute::OfParent(_) => return Values::default(),
+            Attribute::OfParent(_) => return AttributeValues::default(),
         };
         let found = match scope {
-            Scope::Any => attribute(&record.span, span::ATTRIBUTES, key)
-                .or_else(|| attribute(&record.resource, view::RESOURCE_ATTRIBUTES, key)),
-            Scope::Span => attribute(&record.span, span::ATTRIBUTES, key),
+            Scope::Any => find_attribute(&record.span, span::ATTRIBUTES, key)
+                .or_else(|| find_attribute(&record.resource, view::RESOURCE_ATTRIBUTES, key)),
+            Scope::Span => find_attribute(&record.span, span::ATTRIBUTES, key),
             Scope::Resource => return context_values(scope, key, &record.resource),
             Scope::Instrumentation => return context_values(scope, key, &record.scope),
-            Scope::Event => attribute(self.member(at, scope, member), view::EVENT_ATTRIBUTES, key),
-            Scope::Link => attribute(self.member(at, scope, member), view::LINK_ATTRIBUTES, key),
+            Scope::Event => {
+                find_attribute(self.event_or_link(index, scope, member), view::EVENT_ATTRIBUTES, key)
+            }
+            Scope::Link => {
+                find_attribute(self.event_or_link(index, scope, member), view::LINK_ATTRIBUTES, key)
+            }
         };
         found.unwrap_or_default()
     }
 
-    fn names(&self, at: usize, scope: Scope) -> Vec<&str> {
-        let record = &self.0[at];
-        let keys =
-            |message, number| view::attributes(message, number).map(|attribute| attribute.key).collect();
+    fn attribute_names(&self, index: usize, scope: Scope) -> Vec<&str> {
+        let record = &self.0[index];
+        let keys = |message, field_number| {
+            view::attributes(message, field_number).map(|attribute| attribute.key).collect()
+        };
         match scope {
             Scope::Any | Scope::Span => keys(&record.span, span::ATTRIBUTES),
             Scope::Resource => keys(&record.resource, view::RESOURCE_ATTRIBUTES),
@@ -198,19 +218,19 @@ impl Spans for Records<'_> {
 }
 
 /// Returns an attribute of a resource or instrumentation scope.
-fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> Values<'a> {
+fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> AttributeValues<'a> {
     match scope {
         // Every resource has a service name, which may be empty.
         Scope::Resource if key == SERVICE_NAME => Value::text(view::service(message)).into(),
         Scope::Resource | Scope::Any => {
-            attribute(message, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
+            find_attribute(message, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
         }
-        _ => attribute(message, view::SCOPE_ATTRIBUTES, key).unwrap_or_default(),
+        _ => find_attribute(message, view::SCOPE_ATTRIBUTES, key).unwrap_or_default(),
     }
 }
 
 /// Like [`context_values`], but returns owned values.
-pub(super) fn of_context(scope: Scope, key: &str, message: &[u8]) -> Values<'static> {
+pub(super) fn owned_context_values(scope: Scope, key: &str, message: &[u8]) -> AttributeValues<'static> {
     context_values(scope, key, message).into_owned()
 }
 
@@ -220,17 +240,17 @@ fn scope_field(field: Intrinsic, scope: &[u8]) -> Value<'_> {
 }
 
 /// Like [`scope_field`], but returns an owned value.
-pub(super) fn field_of_context(field: Intrinsic, scope: &[u8]) -> Values<'static> {
+pub(super) fn owned_scope_field(field: Intrinsic, scope: &[u8]) -> AttributeValues<'static> {
     scope_field(field, scope).into_owned().into()
 }
 
-fn any_value(value: &Value<'_>) -> AnyValue {
+fn to_any_value(value: &Value<'_>) -> AnyValue {
     let value = match value {
         Value::Nil => Any::StringValue("nil".to_owned()),
-        Value::Bool(truth) => Any::BoolValue(*truth),
+        Value::Bool(flag) => Any::BoolValue(*flag),
         Value::Int(number) => Any::IntValue(*number),
         Value::Float(number) => Any::DoubleValue(*number),
-        Value::Duration(nanos) => Any::StringValue(duration_text(*nanos)),
+        Value::Duration(nanos) => Any::StringValue(format_duration(*nanos)),
         Value::Text(text) => Any::StringValue(text.clone().into_owned()),
         Value::Status(status) => Any::StringValue(status.name().to_owned()),
         Value::Kind(kind) => Any::StringValue(kind.name().to_owned()),
@@ -239,11 +259,11 @@ fn any_value(value: &Value<'_>) -> AnyValue {
 }
 
 /// Encodes an attribute as an OTLP `KeyValue` for a query result.
-pub(super) fn key_value(key: &str, values: &Values<'_>) -> Vec<u8> {
+pub(super) fn encode_key_value(key: &str, values: &AttributeValues<'_>) -> Vec<u8> {
     let value = match values.items.as_slice() {
-        [value] => any_value(value),
+        [value] => to_any_value(value),
         many => {
-            let values = many.iter().map(any_value).collect();
+            let values = many.iter().map(to_any_value).collect();
             AnyValue { value: Some(Any::ArrayValue(ArrayValue { values })) }
         }
     };

@@ -5,24 +5,24 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::fast::RandomState;
-use tricord_model::{HeadSampling, SpanRecord, Threshold, TraceId};
-use tricord_storage::traces::{Sampled, Wanted, is_chosen, stands_for};
-use tricord_storage::{self as storage, Reader};
-use tricord_traceql::sampling::Rules;
-use tricord_traceql::spans::{Spans as Known, Tree, service_name};
+use tricord_model::{HeadSampling, SamplingThreshold, SpanRecord, TraceId};
+use tricord_storage::traces::{BlockPredicate, SamplingDecision, is_chosen, sampling_weight};
+use tricord_storage::{self as storage, StoreReader};
+use tricord_traceql::sampling::SamplingRules;
+use tricord_traceql::spans::{SpanSource, TraceTree, service_name};
 use tricord_traceql::value::Value;
 
-use super::large_traces::join;
-use super::records::Records;
+use super::large_traces::assemble_trace;
+use super::records::RecordSpans;
 use super::search::TRACE_REACH_NS;
-use super::span_source::{LookupRange, Spans};
+use super::span_source::{LookupRange, SpanReader};
 use super::view::span;
 
 /// Maximum number of trace IDs that one sampling entry lists explicitly. The entry's default threshold
 /// decides all other traces.
-const MAX_NAMED: usize = 1 << 20;
+const MAX_EXPLICIT_TRACES: usize = 1 << 20;
 /// Byte limit passed to trace assembly. Sampling always projects large traces, so they do not reach it.
-const MAX_BYTES: u64 = 64 << 20;
+const MAX_TRACE_BYTES: u64 = 64 << 20;
 
 /// The traces and bytes that a sampling rule matched and kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,86 +37,96 @@ pub(crate) struct RuleStats {
 /// The sampling decisions for the traces of a time range.
 pub(crate) struct SamplingResult {
     /// `None` if the decision would list more than [`MAX_EXPLICIT_TRACES`] traces.
-    pub(crate) sampled: Option<Sampled>,
+    pub(crate) decision: Option<SamplingDecision>,
     /// Statistics by rule name. The empty name counts the traces that match no rule.
-    pub(crate) tallies: BTreeMap<String, RuleStats>,
+    pub(crate) rule_stats: BTreeMap<String, RuleStats>,
 }
 
 struct TraceSampler<'r> {
-    reader: &'r Reader,
-    rules: &'r Rules,
-    rest: Threshold,
+    reader: &'r StoreReader,
+    rules: &'r SamplingRules,
+    default_threshold: SamplingThreshold,
     /// Start of the sampled time range, inclusive.
-    begin_ns: u64,
-    named: Vec<(TraceId, u32)>,
-    leaves_out_any: bool,
-    tallies: BTreeMap<String, RuleStats>,
+    start_ns: u64,
+    explicit: Vec<(TraceId, u32)>,
+    has_dropped_traces: bool,
+    rule_stats: BTreeMap<String, RuleStats>,
 }
 
 impl TraceSampler<'_> {
     fn add(
         &mut self,
         id: &TraceId,
-        spans: &dyn Known,
+        spans: &dyn SpanSource,
         bytes: u64,
         state: &str,
     ) -> Result<(), storage::Error> {
-        let rule = self.rules.find(spans, &Tree::new(spans));
-        let keep = rule.map_or(Threshold::ALL, |rule| rule.keep);
-        let goes = self.went_before(id, spans)?;
-        let count = if goes { 0 } else { self.count(id, keep, spans, state) };
-        self.leaves_out_any |= count == 0;
-        if count != Sampled::of_rest(self.rest, id) && self.named.len() <= MAX_NAMED {
-            self.named.push((*id, count));
+        let rule = self.rules.find(spans, &TraceTree::new(spans));
+        let keep = rule.map_or(SamplingThreshold::ALL, |rule| rule.keep);
+        let already_dropped = self.was_dropped_earlier(id, spans)?;
+        let weight = if already_dropped { 0 } else { self.sample_weight(id, keep, spans, state) };
+        self.has_dropped_traces |= weight == 0;
+        if weight != SamplingDecision::default_weight(self.default_threshold, id)
+            && self.explicit.len() <= MAX_EXPLICIT_TRACES
+        {
+            self.explicit.push((*id, weight));
         }
-        if goes {
+        if already_dropped {
             return Ok(());
         }
-        let tally = self.tallies.entry(rule.map(|rule| rule.name.clone()).unwrap_or_default()).or_default();
-        let kept = u64::from(count > 0);
-        tally.traces += 1;
-        tally.kept_traces += kept;
-        tally.bytes += bytes;
-        tally.kept_bytes += bytes * kept;
+        let stats =
+            self.rule_stats.entry(rule.map(|rule| rule.name.clone()).unwrap_or_default()).or_default();
+        let kept = u64::from(weight > 0);
+        stats.traces += 1;
+        stats.kept_traces += kept;
+        stats.bytes += bytes;
+        stats.kept_bytes += bytes * kept;
         Ok(())
     }
 
     /// Returns the number of traces that this trace represents, including itself, or 0 if it is dropped. The
     /// weight excludes the traces that head sampling has already dropped.
-    fn count(&self, id: &TraceId, keep: Threshold, spans: &dyn Known, state: &str) -> u32 {
-        let head = HeadSampling::read(state);
-        if !head.is_of_all() || !self.rules.are_sampled_by_senders() {
-            let share = keep.max(head.threshold).share() / head.threshold.share();
-            return if keep.keeps(head.randomness(id)) { stands_for(id, share) } else { 0 };
+    fn sample_weight(
+        &self,
+        id: &TraceId,
+        keep: SamplingThreshold,
+        spans: &dyn SpanSource,
+        state: &str,
+    ) -> u32 {
+        let head_sampling = HeadSampling::from_trace_state(state);
+        if !head_sampling.keeps_all() || !self.rules.are_sampled_by_senders() {
+            let ratio =
+                keep.max(head_sampling.threshold).probability() / head_sampling.threshold.probability();
+            return if keep.keeps(head_sampling.randomness(id)) { sampling_weight(id, ratio) } else { 0 };
         }
         // The clients also sampled by trace ID, but each with its own algorithm.
-        let is_root = |span: &usize| spans.head(*span).parent == [0; 8];
-        let root = (0..spans.count()).find(is_root).unwrap_or_default();
+        let is_root = |span: &usize| spans.header(*span).parent_id == [0; 8];
+        let root = (0..spans.span_count()).find(is_root).unwrap_or_default();
         let service = spans.values(root, &service_name(), 0);
         let service = if let Some(Value::Text(name)) = service.items.first() { name } else { "" };
-        let share = (keep.share() / self.rules.at_head(service)).min(1.0);
-        if is_chosen(id, share) { stands_for(id, share) } else { 0 }
+        let ratio = (keep.probability() / self.rules.head_sampling_rate(service)).min(1.0);
+        if is_chosen(id, ratio) { sampling_weight(id, ratio) } else { 0 }
     }
 
     /// Returns whether the trace starts before this time range and was dropped when that earlier range was
     /// sampled.
-    fn went_before(&self, id: &TraceId, spans: &dyn Known) -> Result<bool, storage::Error> {
-        let heads = || (0..spans.count()).map(|span| spans.head(span));
+    fn was_dropped_earlier(&self, id: &TraceId, spans: &dyn SpanSource) -> Result<bool, storage::Error> {
+        let heads = || (0..spans.span_count()).map(|span| spans.header(span));
         let first_ns = heads().map(|head| head.start_ns).min().unwrap_or_default();
-        if first_ns.saturating_sub(self.begin_ns) > TRACE_REACH_NS
-            || heads().any(|head| head.parent == [0; 8])
+        if first_ns.saturating_sub(self.start_ns) > TRACE_REACH_NS
+            || heads().any(|head| head.parent_id == [0; 8])
         {
             return Ok(false);
         }
-        self.reader.is_left_out(
+        self.reader.is_sampled_out(
             id,
-            self.begin_ns.saturating_sub(TRACE_REACH_NS),
-            self.begin_ns.saturating_sub(1),
+            self.start_ns.saturating_sub(TRACE_REACH_NS),
+            self.start_ns.saturating_sub(1),
         )
     }
 }
 
-fn state(span: &SpanRecord) -> &str {
+fn trace_state(span: &SpanRecord) -> &str {
     span::trace_state(&span.span)
 }
 
@@ -126,49 +136,64 @@ fn state(span: &SpanRecord) -> &str {
 /// # Errors
 /// Returns [`storage::Error`] if stored data is corrupt, or [`storage::Error::Cancelled`] if `cancelled` is
 /// set.
-pub(crate) fn judge(
-    reader: &Reader,
-    rules: &Rules,
+pub(crate) fn evaluate_rules(
+    reader: &StoreReader,
+    rules: &SamplingRules,
     range: (u64, u64),
     cancelled: &AtomicBool,
 ) -> Result<SamplingResult, storage::Error> {
-    let source: &dyn Spans = reader;
-    let around = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
-    let (asked, rest) = (rules.asked(), rules.rest());
-    let mut judge = TraceSampler {
+    let source: &dyn SpanReader = reader;
+    let assembly_range = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
+    let (attributes, default_threshold) = (rules.referenced_attributes(), rules.default_threshold());
+    let mut sampler = TraceSampler {
         reader,
         rules,
-        rest,
-        begin_ns: range.0,
-        named: Vec::new(),
-        leaves_out_any: false,
-        tallies: BTreeMap::new(),
+        default_threshold,
+        start_ns: range.0,
+        explicit: Vec::new(),
+        has_dropped_traces: false,
+        rule_stats: BTreeMap::new(),
     };
-    let mut done: HashSet<TraceId, RandomState> = HashSet::default();
-    source.parts(range, TRACE_REACH_NS, &Wanted::default(), &mut |mut part, _, is_alone| {
-        if cancelled.load(Ordering::Relaxed) {
-            return Err(storage::Error::Cancelled);
-        }
-        for (id, of) in part.traces() {
-            if is_alone(&id, LookupRange::Nearby)? {
-                let spans = part.spans(of)?;
-                let bytes = spans.iter().map(|span| span.span.len() as u64).sum();
-                judge.add(&id, &Records(&spans), bytes, spans.first().map_or("", state))?;
-            } else if done.insert(id) {
-                let (mut bytes, mut first) = (0, None);
-                let trace = join(source, &id, around, Some(&asked), MAX_BYTES, &mut |span| {
-                    bytes += span.span.len() as u64;
-                    first.get_or_insert_with(|| state(span).to_owned());
-                })?;
-                trace.read(|spans| judge.add(&id, spans, bytes, &first.unwrap_or_default()))?;
+    let mut assembled: HashSet<TraceId, RandomState> = HashSet::default();
+    source.visit_batches(
+        range,
+        TRACE_REACH_NS,
+        &BlockPredicate::default(),
+        &mut |mut batch, _, is_complete| {
+            if cancelled.load(Ordering::Relaxed) {
+                return Err(storage::Error::Cancelled);
             }
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    let TraceSampler { named, tallies, leaves_out_any, .. } = judge;
-    let sampled = match leaves_out_any {
-        true => (named.len() <= MAX_NAMED).then(|| Sampled::new(rest, named)),
-        false => Some(Sampled::default()),
+            for (id, rows) in batch.traces() {
+                if is_complete(&id, LookupRange::Nearby)? {
+                    let spans = batch.spans(rows)?;
+                    let bytes = spans.iter().map(|span| span.span.len() as u64).sum();
+                    sampler.add(&id, &RecordSpans(&spans), bytes, spans.first().map_or("", trace_state))?;
+                } else if assembled.insert(id) {
+                    let (mut bytes, mut first_state) = (0, None);
+                    let trace = assemble_trace(
+                        source,
+                        &id,
+                        assembly_range,
+                        Some(&attributes),
+                        MAX_TRACE_BYTES,
+                        &mut |span| {
+                            bytes += span.span.len() as u64;
+                            first_state.get_or_insert_with(|| trace_state(span).to_owned());
+                        },
+                    )?;
+                    trace.with_spans(|spans| {
+                        sampler.add(&id, spans, bytes, &first_state.unwrap_or_default())
+                    })?;
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        },
+    )?;
+    let TraceSampler { explicit, rule_stats, has_dropped_traces, .. } = sampler;
+    let decision = match has_dropped_traces {
+        true => (explicit.len() <= MAX_EXPLICIT_TRACES)
+            .then(|| SamplingDecision::new(default_threshold, explicit)),
+        false => Some(SamplingDecision::default()),
     };
-    Ok(SamplingResult { sampled, tallies })
+    Ok(SamplingResult { decision, rule_stats })
 }

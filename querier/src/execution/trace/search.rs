@@ -9,23 +9,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::fast::RandomState;
 use tricord_fragment::QueryLimits;
 use tricord_fragment::trace::{
-    Comparison, Condition, Field, MatchedSpan, Operand, SearchQuery, TraceSummary,
+    ComparisonOp, ConditionValue, MatchedSpan, SearchQuery, SpanCondition, SpanField, TraceSummary,
 };
 use tricord_model::{SpanRecord, TraceId};
 use tricord_storage as storage;
 pub(super) use tricord_storage::traces::TRACE_REACH_NS;
-use tricord_traceql::Filter as Required;
+use tricord_traceql::SpanFilter as Prefilter;
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope};
-use tricord_traceql::spans::{Head, Spans as Known, service_name};
+use tricord_traceql::spans::{SpanHeader, SpanSource, service_name};
 use tricord_traceql::value::{Status, Value};
 use tricord_wire::ErrorKind;
 
 use super::super::Error;
-use super::filter::Filter;
-use super::large_traces::join;
+use super::filter::ConditionFilter;
+use super::large_traces::assemble_trace;
 use super::projected_columns::ProjectedColumns;
-use super::records::Records;
-use super::span_source::{self, LookupRange, Spans};
+use super::records::RecordSpans;
+use super::span_source::{self, LookupRange, SpanReader};
 use super::view::span;
 
 /// Maximum number of traces that one search returns.
@@ -50,7 +50,7 @@ pub(super) fn end_or_open(end_ns: u64) -> u64 {
 
 /// Returns the start times to read when assembling a trace that a scan of `range` found. `extent` is the time
 /// range of the trace's long spans, if it has any.
-pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
+pub(super) fn assembly_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
     let (start_ns, end_ns) = extent.unwrap_or(range);
     (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
 }
@@ -59,17 +59,17 @@ pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64,
 pub(super) trait TraceMatcher {
     /// Returns a filter that at least one span of every matching trace passes, or `None` if there is no such
     /// filter.
-    fn required(&self) -> Option<&Required>;
+    fn prefilter(&self) -> Option<&Prefilter>;
 
     /// Returns the attributes that [`TraceMatcher::evaluate`] reads.
-    fn asked(&self) -> &BTreeSet<Attribute>;
+    fn attributes(&self) -> &BTreeSet<Attribute>;
 
     /// Called for each span of a trace before the trace is evaluated.
-    fn see(&self, span: &SpanRecord, matches: &mut Matches);
+    fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches);
 
     /// Returns whether [`TraceMatcher::observe_span`] must be called, which requires complete spans instead
     /// of projected columns.
-    fn sees_spans(&self) -> bool {
+    fn needs_full_spans(&self) -> bool {
         true
     }
 
@@ -79,26 +79,26 @@ pub(super) trait TraceMatcher {
     }
 
     /// Returns the summary of a trace, or `None` if the trace does not match.
-    fn judge(&self, id: &TraceId, spans: &dyn Known, matches: Matches) -> Option<TraceSummary>;
+    fn evaluate(&self, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Option<TraceSummary>;
 }
 
 /// The spans of a trace that satisfy the span-level conditions.
 #[derive(Default)]
-pub(super) struct Matches {
+pub(super) struct SpanMatches {
     total: u32,
     /// The earliest matching spans, ordered by start time and ID.
     first: Vec<MatchedSpan>,
 }
 
-impl Matches {
+impl SpanMatches {
     /// Counts a matching span. If it is among the `max_spans` earliest, stores the result of `build`.
-    fn add(&mut self, span: &SpanRecord, wanted: usize, shown: impl FnOnce() -> MatchedSpan) {
+    fn add(&mut self, span: &SpanRecord, max_spans: usize, build: impl FnOnce() -> MatchedSpan) {
         self.total = self.total.saturating_add(1);
         let key = (span.start_ns, span.span_id);
-        let at = self.first.partition_point(|other| (other.start_ns, other.span_id) <= key);
-        if at < wanted {
-            self.first.insert(at, shown());
-            self.first.truncate(wanted);
+        let index = self.first.partition_point(|other| (other.start_ns, other.span_id) <= key);
+        if index < max_spans {
+            self.first.insert(index, build());
+            self.first.truncate(max_spans);
         }
     }
 }
@@ -109,106 +109,108 @@ pub(super) struct SearchLimits<'a> {
     /// Inclusive range of span start times to scan.
     pub(super) range: (u64, u64),
     /// Maximum number of traces to return.
-    pub(super) wanted: usize,
+    pub(super) max_traces: usize,
     pub(super) limits: &'a QueryLimits,
     pub(super) cancelled: &'a AtomicBool,
 }
 
 /// Matches traces that have a span satisfying all conditions.
-struct Conditions<'a> {
+struct ConditionMatcher<'a> {
     query: &'a SearchQuery,
-    filter: Filter,
-    required: Option<Required>,
+    filter: ConditionFilter,
+    prefilter: Option<Prefilter>,
     /// Always empty, because spans are matched before they are projected.
-    asked: BTreeSet<Attribute>,
+    attributes: BTreeSet<Attribute>,
 }
 
-impl TraceMatcher for Conditions<'_> {
-    fn required(&self) -> Option<&Required> {
-        self.required.as_ref()
+impl TraceMatcher for ConditionMatcher<'_> {
+    fn prefilter(&self) -> Option<&Prefilter> {
+        self.prefilter.as_ref()
     }
 
-    fn asked(&self) -> &BTreeSet<Attribute> {
-        &self.asked
+    fn attributes(&self) -> &BTreeSet<Attribute> {
+        &self.attributes
     }
 
-    fn see(&self, span: &SpanRecord, matches: &mut Matches) {
+    fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches) {
         let range = self.query.start_ns..=end_or_open(self.query.end_ns);
         if range.contains(&span.start_ns) && self.filter.span_matches(span) {
-            let wanted = self.query.spans_per_trace.min(MAX_SPANS_PER_TRACE) as usize;
-            matches.add(span, wanted, || matched_span(span, &self.filter));
+            let max_spans = self.query.spans_per_trace.min(MAX_SPANS_PER_TRACE) as usize;
+            matches.add(span, max_spans, || matched_span(span, &self.filter));
         }
     }
 
-    fn judge(&self, id: &TraceId, spans: &dyn Known, matches: Matches) -> Option<TraceSummary> {
+    fn evaluate(&self, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Option<TraceSummary> {
         let Self { query, filter, .. } = self;
-        let Matches { total: matched_total, first: matched } = matches;
+        let SpanMatches { total: matched_total, first: matched } = matches;
         // The trace may have been deleted since the scan found it.
-        let trace = if matched_total > 0 { overview(id, spans)? } else { return None };
+        let trace = if matched_total > 0 { summarize_trace(id, spans)? } else { return None };
         let trace = TraceSummary { matched, matched_total, ..trace };
-        let fits = query.max_trace_ns == 0 || trace.duration_ns <= query.max_trace_ns;
-        (trace.duration_ns >= query.min_trace_ns && fits && filter.trace_matches(&trace)).then_some(trace)
+        let within_max = query.max_trace_ns == 0 || trace.duration_ns <= query.max_trace_ns;
+        (trace.duration_ns >= query.min_trace_ns && within_max && filter.trace_matches(&trace))
+            .then_some(trace)
     }
 }
 
 /// Builds a filter from the conditions that can be evaluated on columns. Narrowing the search to one service
 /// avoids most of the work.
-fn required(conditions: &[Condition]) -> Option<Required> {
-    let expr = |condition: &Condition| {
+fn build_prefilter(conditions: &[SpanCondition]) -> Option<Prefilter> {
+    let expr = |condition: &SpanCondition| {
         let attribute = match &condition.field {
-            Field::Resource(key) => Attribute::Named(Scope::Resource, key.clone()),
-            Field::Name => Attribute::Intrinsic(Intrinsic::Name),
-            Field::Duration => Attribute::Intrinsic(Intrinsic::Duration),
+            SpanField::Resource(key) => Attribute::Named(Scope::Resource, key.clone()),
+            SpanField::Name => Attribute::Intrinsic(Intrinsic::Name),
+            SpanField::Duration => Attribute::Intrinsic(Intrinsic::Duration),
             _ => return None,
         };
         let op = match condition.op {
-            Comparison::Equal => Op::Equal,
-            Comparison::GreaterOrEqual => Op::GreaterOrEqual,
-            Comparison::LessOrEqual => Op::LessOrEqual,
+            ComparisonOp::Equal => Op::Equal,
+            ComparisonOp::GreaterOrEqual => Op::GreaterOrEqual,
+            ComparisonOp::LessOrEqual => Op::LessOrEqual,
             _ => return None,
         };
         let value = match &condition.value {
-            Operand::Text(text) if !condition.is_part => Value::Text(text.clone().into()),
-            Operand::Int(number) => Value::Int(*number),
+            ConditionValue::Text(text) if !condition.is_substring => Value::Text(text.clone().into()),
+            ConditionValue::Int(number) => Value::Int(*number),
             _ => return None,
         };
         Some(Expr::Binary(op, Box::new(Expr::Attribute(attribute)), Box::new(Expr::Value(value))))
     };
-    let all = conditions.iter().filter_map(expr);
-    let all = all.reduce(|left, right| Expr::Binary(Op::And, Box::new(left), Box::new(right)));
-    all.as_ref().map(Required::new)
+    let combined = conditions.iter().filter_map(expr);
+    let combined = combined.reduce(|left, right| Expr::Binary(Op::And, Box::new(left), Box::new(right)));
+    combined.as_ref().map(Prefilter::new)
 }
 
 /// Returns the traces that have a span satisfying all conditions, newest first. Ties are ordered by trace ID.
 pub(super) fn search(
-    source: &dyn Spans,
+    source: &dyn SpanReader,
     query: &SearchQuery,
     limits: &QueryLimits,
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<TraceSummary>, Error> {
-    let filter = Filter::new(&query.conditions, &query.select)?;
-    let (required, asked) = (required(&query.conditions), BTreeSet::new());
-    let question = Conditions { query, filter, required, asked };
+    let filter = ConditionFilter::new(&query.conditions, &query.select)?;
+    let (prefilter, attributes) = (build_prefilter(&query.conditions), BTreeSet::new());
+    let matcher = ConditionMatcher { query, filter, prefilter, attributes };
     let range = (query.start_ns, end_or_open(query.end_ns));
-    find(source, &question, SearchLimits { range, wanted: query.limit as usize, limits, cancelled })
+    find_traces(source, &matcher, SearchLimits { range, max_traces: query.limit as usize, limits, cancelled })
 }
 
 /// The newest traces, up to the limit. Traces with equal start times are ordered by ID.
 struct NewestTraces {
-    wanted: usize,
+    max_traces: usize,
     traces: Vec<TraceSummary>,
     bytes: u64,
 }
 
 impl NewestTraces {
     /// Returns whether a trace that starts at or before `start_ns` could still enter the result.
-    fn takes(&self, start_ns: u64) -> bool {
-        self.traces.len() < self.wanted || self.traces.last().is_some_and(|last| last.start_ns <= start_ns)
+    fn could_include(&self, start_ns: u64) -> bool {
+        self.traces.len() < self.max_traces
+            || self.traces.last().is_some_and(|last| last.start_ns <= start_ns)
     }
 
     /// Returns the start time below which no trace can enter the result.
-    fn since_ns(&self) -> u64 {
-        let last = self.traces.last().filter(|_| self.traces.len() >= self.wanted);
+    fn min_start_ns(&self) -> u64 {
+        let last = self.traces.last().filter(|_| self.traces.len() >= self.max_traces);
         last.map_or(0, |last| last.start_ns)
     }
 
@@ -216,121 +218,126 @@ impl NewestTraces {
         let order = |other: &TraceSummary| {
             other.start_ns.cmp(&trace.start_ns).reverse().then(other.trace_id.cmp(&trace.trace_id))
         };
-        let at = self.traces.partition_point(|other| order(other).is_lt());
-        self.bytes += size(&trace);
-        self.traces.insert(at, trace);
-        let kept = self.wanted.min(self.traces.len());
-        self.bytes -= self.traces.drain(kept..).map(|trace| size(&trace)).sum::<u64>();
+        let index = self.traces.partition_point(|other| order(other).is_lt());
+        self.bytes += estimate_size(&trace);
+        self.traces.insert(index, trace);
+        let len = self.max_traces.min(self.traces.len());
+        self.bytes -= self.traces.drain(len..).map(|trace| estimate_size(&trace)).sum::<u64>();
     }
 }
 
 /// Returns the newest traces that `matcher` accepts. Ties are ordered by trace ID.
-pub(super) fn find(
-    source: &dyn Spans,
-    question: &dyn TraceMatcher,
-    SearchLimits { range, wanted, limits, cancelled }: SearchLimits<'_>,
+pub(super) fn find_traces(
+    source: &dyn SpanReader,
+    matcher: &dyn TraceMatcher,
+    SearchLimits { range, max_traces, limits, cancelled }: SearchLimits<'_>,
 ) -> Result<ScanResult<TraceSummary>, Error> {
-    let mut newest = NewestTraces { wanted: wanted.min(MAX_TRACES), traces: Vec::new(), bytes: 0 };
-    let mut found = ScanResult::default();
+    let mut newest = NewestTraces { max_traces: max_traces.min(MAX_TRACES), traces: Vec::new(), bytes: 0 };
+    let mut result = ScanResult::default();
     // A trace that spans several batches is assembled only once.
-    let mut done: HashSet<TraceId> = HashSet::new();
-    let asked_for = span_source::wanted(question.required());
+    let mut assembled: HashSet<TraceId> = HashSet::new();
+    let predicate = span_source::block_predicate(matcher.prefilter());
     let long_traces = source.long_traces(range)?;
-    let evaluate = |id: &TraceId, within: (u64, u64)| join_and_judge(source, question, id, within, limits);
-    source.parts(range, TRACE_REACH_NS, &asked_for, &mut |mut part, window, is_alone| {
+    let evaluate =
+        |id: &TraceId, span_range: (u64, u64)| assemble_and_evaluate(source, matcher, id, span_range, limits);
+    source.visit_batches(range, TRACE_REACH_NS, &predicate, &mut |mut batch, window, is_complete| {
         // All remaining spans start before the end of this window.
-        if !newest.takes(window.end) || newest.wanted == 0 {
+        if !newest.could_include(window.end) || newest.max_traces == 0 {
             return Ok(ControlFlow::Break(()));
         }
-        found.spans += part.count() as u64;
-        found.truncated = found.spans >= limits.max_samples;
-        let rows = part.matching(question.required(), range)?;
+        result.spans += batch.count() as u64;
+        result.truncated = result.spans >= limits.max_samples;
+        let rows = batch.matching_rows(matcher.prefilter(), range)?;
         let mut rows = rows.iter().peekable();
         let mut candidates = Vec::new();
-        for (id, of) in part.traces() {
-            if rows.next_if(|row| *row < of.end).is_some() {
-                while rows.next_if(|row| *row < of.end).is_some() {}
-                let start_ns = of.clone().map(|row| part.start_ns(row)).min().unwrap_or(0);
-                candidates.push((start_ns, id, of));
+        for (id, trace_rows) in batch.traces() {
+            if rows.next_if(|row| *row < trace_rows.end).is_some() {
+                while rows.next_if(|row| *row < trace_rows.end).is_some() {}
+                let start_ns = trace_rows.clone().map(|row| batch.start_ns(row)).min().unwrap_or(0);
+                candidates.push((start_ns, id, trace_rows));
             }
         }
-        let mut told = None;
+        let mut projection = None;
         candidates.sort_unstable_by(|(a, a_id, _), (b, b_id, _)| b.cmp(a).then(a_id.cmp(b_id)));
-        for (start_ns, id, of) in candidates {
-            if !newest.takes(start_ns) {
+        for (start_ns, id, trace_rows) in candidates {
+            if !newest.could_include(start_ns) {
                 break;
             }
             if cancelled.load(Ordering::Relaxed) || newest.bytes > limits.max_bytes {
                 return Ok(ControlFlow::Break(()));
             }
             let extent = long_traces.get(&id).copied();
-            let within = join_range(range, extent);
-            let mut judged = match extent.is_none() && is_alone(&id, LookupRange::Nearby)? {
+            let span_range = assembly_range(range, extent);
+            let mut evaluation = match extent.is_none() && is_complete(&id, LookupRange::Nearby)? {
                 true => {
-                    let mut matches = Matches::default();
-                    if told.is_none() && !question.sees_spans() {
-                        told = Some(ProjectedColumns::read(&mut part, question.asked())?);
+                    let mut matches = SpanMatches::default();
+                    if projection.is_none() && !matcher.needs_full_spans() {
+                        projection = Some(ProjectedColumns::read(&mut batch, matcher.attributes())?);
                     }
-                    match told.as_ref().and_then(Option::as_ref) {
-                        Some(told) => Evaluation::new(question, &id, &told.trace(id, of), matches),
+                    match projection.as_ref().and_then(Option::as_ref) {
+                        Some(projection) => {
+                            Evaluation::new(matcher, &id, &projection.trace(id, trace_rows), matches)
+                        }
                         None => {
-                            let spans = part.spans(of)?;
-                            spans.iter().for_each(|span| question.see(span, &mut matches));
-                            Evaluation::new(question, &id, &Records(&spans), matches)
+                            let spans = batch.spans(trace_rows)?;
+                            spans.iter().for_each(|span| matcher.observe_span(span, &mut matches));
+                            Evaluation::new(matcher, &id, &RecordSpans(&spans), matches)
                         }
                     }
                 }
-                false if done.insert(id) => evaluate(&id, within)?,
+                false if assembled.insert(id) => evaluate(&id, span_range)?,
                 false => continue,
             };
             // A short root can precede the rest of its trace by hours, for example across a message queue.
-            if !judged.has_root && !is_alone(&id, LookupRange::Older)? {
-                judged = evaluate(&id, (0, within.1))?;
+            if !evaluation.has_root && !is_complete(&id, LookupRange::Older)? {
+                evaluation = evaluate(&id, (0, span_range.1))?;
             }
-            judged.summary.into_iter().for_each(|trace| newest.add(trace));
+            evaluation.summary.into_iter().for_each(|trace| newest.add(trace));
         }
-        asked_for.only_since(newest.since_ns());
-        Ok(if found.truncated { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        predicate.raise_min_start(newest.min_start_ns());
+        Ok(if result.truncated { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
-    if question.can_match_outside_range() && !found.truncated {
-        let mut remaining: Vec<_> = long_traces.into_iter().filter(|(id, _)| !done.contains(id)).collect();
+    if matcher.can_match_outside_range() && !result.truncated {
+        let mut remaining: Vec<_> =
+            long_traces.into_iter().filter(|(id, _)| !assembled.contains(id)).collect();
         remaining.sort_by_key(|(_, (start_ns, _))| Reverse(*start_ns));
         for (id, extent) in remaining {
-            if !newest.takes(extent.0) || newest.bytes > limits.max_bytes {
+            if !newest.could_include(extent.0) || newest.bytes > limits.max_bytes {
                 break;
             }
-            check(cancelled)?;
-            evaluate(&id, join_range(range, Some(extent)))?
+            check_cancelled(cancelled)?;
+            evaluate(&id, assembly_range(range, Some(extent)))?
                 .summary
                 .into_iter()
                 .for_each(|trace| newest.add(trace));
         }
     }
-    check(cancelled)?;
+    check_cancelled(cancelled)?;
     if newest.bytes > limits.max_bytes {
-        let text = format!(
-            "the traces found have more than {} bytes of spans that match: ask for fewer traces or fewer spans of each, or \
-             raise the proxy's max_partial_bytes",
+        let message = format!(
+            "matching spans of the found traces exceed the limit of {} bytes; request fewer traces or \
+             fewer spans per trace, or raise the proxy's max_partial_bytes",
             limits.max_bytes
         );
-        return Err(Error::new(ErrorKind::Limit, text));
+        return Err(Error::new(ErrorKind::Limit, message));
     }
-    found.items = newest.traces;
-    Ok(found)
+    result.items = newest.traces;
+    Ok(result)
 }
 
 /// Assembles a trace from its spans that start in `range`, and evaluates the query on it.
-fn join_and_judge(
-    source: &dyn Spans,
-    question: &dyn TraceMatcher,
+fn assemble_and_evaluate(
+    source: &dyn SpanReader,
+    matcher: &dyn TraceMatcher,
     id: &TraceId,
     range: (u64, u64),
     limits: &QueryLimits,
 ) -> Result<Evaluation, storage::Error> {
-    let mut matches = Matches::default();
-    let mut see = |span: &SpanRecord| question.see(span, &mut matches);
-    let trace = join(source, id, range, Some(question.asked()), limits.max_bytes, &mut see)?;
-    Ok(trace.read(|spans| Evaluation::new(question, id, spans, matches)))
+    let mut matches = SpanMatches::default();
+    let mut on_span = |span: &SpanRecord| matcher.observe_span(span, &mut matches);
+    let trace =
+        assemble_trace(source, id, range, Some(matcher.attributes()), limits.max_bytes, &mut on_span)?;
+    Ok(trace.with_spans(|spans| Evaluation::new(matcher, id, spans, matches)))
 }
 
 /// The result of a query for the spans of one trace that were read.
@@ -341,14 +348,14 @@ struct Evaluation {
 }
 
 impl Evaluation {
-    fn new(question: &dyn TraceMatcher, id: &TraceId, spans: &dyn Known, matches: Matches) -> Self {
-        let has_root = (0..spans.count()).any(|at| spans.head(at).parent == [0; 8]);
-        Self { summary: question.judge(id, spans, matches), has_root }
+    fn new(matcher: &dyn TraceMatcher, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Self {
+        let has_root = (0..spans.span_count()).any(|index| spans.header(index).parent_id == [0; 8]);
+        Self { summary: matcher.evaluate(id, spans, matches), has_root }
     }
 }
 
 /// Estimates the size of a trace summary in a response, in bytes.
-fn size(trace: &TraceSummary) -> u64 {
+fn estimate_size(trace: &TraceSummary) -> u64 {
     let span =
         |span: &MatchedSpan| 100 + span.name.len() + span.attributes.iter().map(Vec::len).sum::<usize>();
     let sets = trace.sets.iter().flat_map(|set| &set.spans);
@@ -357,37 +364,41 @@ fn size(trace: &TraceSummary) -> u64 {
 
 /// Builds the query-independent fields of a trace summary. Returns `None` if the trace has no spans because
 /// they were deleted since the scan.
-pub(super) fn overview(id: &TraceId, spans: &dyn Known) -> Option<TraceSummary> {
-    let heads: Vec<Head> = (0..spans.count()).map(|at| spans.head(at)).collect();
+pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<TraceSummary> {
+    let heads: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
     let start_ns = heads.iter().map(|head| head.start_ns).min()?;
     let end_ns = heads.iter().map(|head| head.end_ns).max()?;
     let (service, status) = (service_name(), Attribute::Intrinsic(Intrinsic::Status));
-    let text =
-        |at: usize, attribute: &Attribute| match spans.values(at, attribute, 0).items.into_iter().next() {
-            Some(Value::Text(text)) => text,
-            _ => Cow::Borrowed(""),
-        };
+    let text = |index: usize, attribute: &Attribute| match spans
+        .values(index, attribute, 0)
+        .items
+        .into_iter()
+        .next()
+    {
+        Some(Value::Text(text)) => text,
+        _ => Cow::Borrowed(""),
+    };
     let mut services: BTreeMap<Cow<'_, str>, (u32, u32)> = BTreeMap::new();
     let mut errors = 0;
-    for at in 0..heads.len() {
+    for index in 0..heads.len() {
         let failed = Value::Status(Status::Error);
-        let failed = u32::from(spans.values(at, &status, 0).items.first() == Some(&failed));
-        let counts = services.entry(text(at, &service)).or_default();
+        let failed = u32::from(spans.values(index, &status, 0).items.first() == Some(&failed));
+        let counts = services.entry(text(index, &service)).or_default();
         *counts = (counts.0 + 1, counts.1 + failed);
         errors += failed;
     }
     let ids: HashSet<[u8; 8], RandomState> = heads.iter().map(|head| head.id).collect();
-    let is_root = |head: &Head| head.parent == [0; 8];
-    let orphans = heads.iter().filter(|head| !is_root(head) && !ids.contains(&head.parent)).count();
+    let is_root = |head: &SpanHeader| head.parent_id == [0; 8];
+    let orphans = heads.iter().filter(|head| !is_root(head) && !ids.contains(&head.parent_id)).count();
     // Select the same root as TraceQL does.
     let roots = heads.iter().enumerate().filter(|(_, head)| is_root(head));
-    let root = roots.max_by_key(|(_, head)| head.as_root()).map(|(at, _)| at);
+    let root = roots.max_by_key(|(_, head)| head.root_rank()).map(|(index, _)| index);
     let name = Attribute::Intrinsic(Intrinsic::Name);
-    let of_root = |attribute| root.map_or_else(String::new, |root| text(root, attribute).into_owned());
+    let root_text = |attribute| root.map_or_else(String::new, |root| text(root, attribute).into_owned());
     Some(TraceSummary {
         trace_id: id.0,
-        root_service: of_root(&service),
-        root_name: of_root(&name),
+        root_service: root_text(&service),
+        root_name: root_text(&name),
         start_ns,
         duration_ns: end_ns.saturating_sub(start_ns),
         spans: u32::try_from(heads.len()).unwrap_or(u32::MAX),
@@ -401,18 +412,18 @@ pub(super) fn overview(id: &TraceId, spans: &dyn Known) -> Option<TraceSummary> 
     })
 }
 
-fn matched_span(record: &SpanRecord, filter: &Filter) -> MatchedSpan {
+fn matched_span(record: &SpanRecord, filter: &ConditionFilter) -> MatchedSpan {
     MatchedSpan {
         span_id: record.span_id,
         name: span::name(&record.span).to_owned(),
         start_ns: record.start_ns,
         duration_ns: record.end_ns.saturating_sub(record.start_ns),
-        attributes: filter.shown(record),
+        attributes: filter.selected_attributes(record),
     }
 }
 
 /// Returns an error if the query was canceled.
-pub(super) fn check(cancelled: &AtomicBool) -> Result<(), Error> {
+pub(super) fn check_cancelled(cancelled: &AtomicBool) -> Result<(), Error> {
     match cancelled.load(Ordering::Relaxed) {
         true => Err(Error::new(ErrorKind::Cancelled, "the query was cancelled")),
         false => Ok(()),

@@ -6,17 +6,17 @@ use std::slice::from_ref;
 
 use tricord_model::{HeadSampling, SpanRecord, TraceId, protobuf};
 use tricord_storage::traces::{
-    ContextVisitor, LongTraces, Rollup, SpanBlock, SpanContext, SpanPart, Wanted, column,
+    BlockPredicate, ContextVisitor, LongTraces, SpanBatch, SpanBlock, SpanContext, SpanRollup, column,
 };
-use tricord_storage::{self as storage, Reader};
-use tricord_traceql::Filter;
+use tricord_storage::{self as storage, StoreReader};
+use tricord_traceql::SpanFilter;
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
-use tricord_traceql::columns::{Column, Columns};
-use tricord_traceql::rows::Rows;
-use tricord_traceql::spans::Values;
+use tricord_traceql::columns::{DictionaryColumn, SpanColumns};
+use tricord_traceql::rows::RowSet;
+use tricord_traceql::spans::AttributeValues;
 use tricord_traceql::value::{Kind, Status, Value};
 
-use super::records::{Records, any_values, field_of_context, of_context};
+use super::records::{RecordSpans, decode_any_value, owned_context_values, owned_scope_field};
 
 /// The range in which to search for other spans of a trace.
 #[derive(Clone, Copy)]
@@ -34,17 +34,17 @@ pub(super) type IsTraceCompleteFn<'a> = &'a dyn Fn(&TraceId, LookupRange) -> Res
 
 /// Callback that receives a batch and the time range of its window in nanoseconds, and returns whether to
 /// continue the scan.
-pub(super) type Visitor<'v> = &'v mut dyn FnMut(
-    SpanSource<'_>,
+pub(super) type BatchVisitor<'v> = &'v mut dyn FnMut(
+    ScanBatch<'_>,
     Range<u64>,
     IsTraceCompleteFn<'_>,
 ) -> Result<ControlFlow<()>, storage::Error>;
 
 /// Read access to stored spans. Tests implement it in memory.
-pub(super) trait Spans {
+pub(super) trait SpanReader {
     /// Visits the spans of one trace that start in `range`, a few megabytes at a time. A span may be visited
     /// twice.
-    fn trace_parts(
+    fn visit_trace(
         &self,
         id: &TraceId,
         range: (u64, u64),
@@ -53,12 +53,12 @@ pub(super) trait Spans {
 
     /// Visits the batches that may contain spans that start in `range` and satisfy `predicate`, newest window
     /// first. `reach_ns` extends the range for [`LookupRange::Nearby`].
-    fn parts(
+    fn visit_batches(
         &self,
         range: (u64, u64),
         reach_ns: u64,
-        wanted: &Wanted,
-        visit: Visitor<'_>,
+        predicate: &BlockPredicate,
+        visit: BatchVisitor<'_>,
     ) -> Result<(), storage::Error>;
 
     /// Returns the traces with a long span that crosses the start or the end of the range.
@@ -66,70 +66,70 @@ pub(super) trait Spans {
 
     /// Visits the resource and scope of the spans that start in `range`. A context may be visited more than
     /// once.
-    fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error>;
+    fn visit_contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error>;
 }
 
-impl Spans for Reader {
-    fn trace_parts(
+impl SpanReader for StoreReader {
+    fn visit_trace(
         &self,
         id: &TraceId,
         (start_ns, end_ns): (u64, u64),
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), storage::Error>,
     ) -> Result<(), storage::Error> {
-        self.trace_parts(id, start_ns, end_ns, visit)
+        self.visit_trace_spans(id, start_ns, end_ns, visit)
     }
 
-    fn parts(
+    fn visit_batches(
         &self,
         range: (u64, u64),
         reach_ns: u64,
-        wanted: &Wanted,
-        visit: Visitor<'_>,
+        predicate: &BlockPredicate,
+        visit: BatchVisitor<'_>,
     ) -> Result<(), storage::Error> {
-        self.span_parts(range, reach_ns, wanted, &mut |part, beside| {
-            let part = match part {
-                SpanPart::Records(spans) => SpanSource::Records(spans),
-                SpanPart::Block(block) => SpanSource::Block(block),
-                SpanPart::Rollup(rollup) => SpanSource::Rollup(rollup),
+        self.scan_span_batches(range, reach_ns, predicate, &mut |batch, neighbors| {
+            let batch = match batch {
+                SpanBatch::Records(spans) => ScanBatch::Records(spans),
+                SpanBatch::Block(block) => ScanBatch::Block(block),
+                SpanBatch::Rollup(rollup) => ScanBatch::Rollup(rollup),
             };
-            visit(part, beside.window_ns(), &|id, lookup| match lookup {
-                LookupRange::SameWindow => beside.is_alone(id, false),
-                LookupRange::Nearby => beside.is_alone(id, true),
-                LookupRange::Older => beside.has_older_spans(id).map(|has_older| !has_older),
+            visit(batch, neighbors.window_ns(), &|id, lookup| match lookup {
+                LookupRange::SameWindow => neighbors.is_only_in_batch(id, false),
+                LookupRange::Nearby => neighbors.is_only_in_batch(id, true),
+                LookupRange::Older => neighbors.has_older_spans(id).map(|has_older| !has_older),
             })
         })
     }
 
     fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error> {
-        Reader::long_traces(self, range)
+        StoreReader::long_traces(self, range)
     }
 
-    fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {
-        self.span_contexts(range, visit)
+    fn visit_contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {
+        self.visit_span_contexts(range, visit)
     }
 }
 
 /// Returns the predicate that a block must satisfy to contain a span that passes `filter`.
-pub(super) fn wanted(filter: Option<&Filter>) -> Wanted {
-    Wanted::new(filter.map(Filter::texts).unwrap_or_default())
+pub(super) fn block_predicate(filter: Option<&SpanFilter>) -> BlockPredicate {
+    BlockPredicate::new(filter.map(SpanFilter::required_strings).unwrap_or_default())
 }
 
 /// A batch of spans that are stored together.
-pub(super) enum SpanSource<'a> {
+pub(super) enum ScanBatch<'a> {
     /// Sorted by trace ID.
     Records(&'a [SpanRecord]),
     Block(Box<SpanBlock<'a>>),
     /// Span counts without rows. Returned only if the predicate permits rollups.
-    Rollup(&'a Rollup),
+    Rollup(&'a SpanRollup),
 }
 
-impl SpanSource<'_> {
+impl ScanBatch<'_> {
     /// Returns the number of spans. For a rollup, returns the number of cells, which is its read cost.
     pub(super) fn count(&self) -> usize {
         match self {
             Self::Records(spans) => spans.len(),
             Self::Block(block) => block.rows(),
-            Self::Rollup(rollup) => rollup.cells(),
+            Self::Rollup(rollup) => rollup.cell_count(),
         }
     }
 
@@ -139,9 +139,9 @@ impl SpanSource<'_> {
             Self::Records(spans) => {
                 let mut end = 0;
                 let chunks = spans.chunk_by(|a, b| a.trace_id == b.trace_id);
-                let trace = |of: &[SpanRecord]| {
-                    end += of.len();
-                    (of[0].trace_id, end - of.len()..end)
+                let trace = |spans: &[SpanRecord]| {
+                    end += spans.len();
+                    (spans[0].trace_id, end - spans.len()..end)
                 };
                 chunks.map(trace).collect()
             }
@@ -152,15 +152,15 @@ impl SpanSource<'_> {
 
     /// Returns the number of traces that each trace represents, including itself. Returns `None` if the batch
     /// was not sampled.
-    pub(super) fn counts(&self) -> Option<&[u32]> {
-        if let Self::Block(block) = self { block.counts() } else { None }
+    pub(super) fn trace_weights(&self) -> Option<&[u32]> {
+        if let Self::Block(block) = self { block.weights() } else { None }
     }
 
     /// Returns the start time of the span in `row`.
     pub(super) fn start_ns(&self, row: usize) -> u64 {
         match self {
             Self::Records(spans) => spans[row].start_ns,
-            Self::Block(block) => block.heads()[row].start_ns,
+            Self::Block(block) => block.headers()[row].start_ns,
             Self::Rollup(_) => 0,
         }
     }
@@ -171,7 +171,7 @@ impl SpanSource<'_> {
             Self::Records(spans) => Ok(Cow::Borrowed(&spans[rows])),
             Self::Block(block) => {
                 let mut spans = Vec::with_capacity(rows.len());
-                block.spans(rows, &mut spans)?;
+                block.decode_spans(rows, &mut spans)?;
                 Ok(Cow::Owned(spans))
             }
             Self::Rollup(_) => Ok(Cow::Borrowed(&[])),
@@ -180,105 +180,111 @@ impl SpanSource<'_> {
 
     /// Returns the rows that start in the range and pass `filter`. The filter must not depend on other spans
     /// of the trace.
-    pub(super) fn matching(
+    pub(super) fn matching_rows(
         &mut self,
-        filter: Option<&Filter>,
+        filter: Option<&SpanFilter>,
         (start_ns, end_ns): (u64, u64),
-    ) -> Result<Rows, storage::Error> {
+    ) -> Result<RowSet, storage::Error> {
         let range = start_ns..=end_ns;
         match self {
-            Self::Records(spans) => Ok(Rows::of(spans.len(), |row| {
+            Self::Records(spans) => Ok(RowSet::from_predicate(spans.len(), |row| {
                 let span = from_ref(&spans[row]);
                 range.contains(&span[0].start_ns)
-                    && filter.is_none_or(|filter| filter.holds_alone(&Records(span), 0))
+                    && filter.is_none_or(|filter| filter.matches_locally(&RecordSpans(span), 0))
             })),
             Self::Block(block) => {
-                let (heads, starts) = (block.heads(), block.starts());
+                let (heads, starts) = (block.headers(), block.start_range());
                 let mut rows = match range.contains(&starts.0) && range.contains(&starts.1) {
-                    true => Rows::all(heads.len()),
-                    false => Rows::of(heads.len(), |row| range.contains(&heads[row].start_ns)),
+                    true => RowSet::all(heads.len()),
+                    false => RowSet::from_predicate(heads.len(), |row| range.contains(&heads[row].start_ns)),
                 };
                 if let Some(filter) = filter {
-                    rows.and(&passing(block, filter)?);
+                    rows.intersect_with(&filter_block(block, filter)?);
                 }
                 Ok(rows)
             }
-            Self::Rollup(_) => Ok(Rows::none(0)),
+            Self::Rollup(_) => Ok(RowSet::none(0)),
         }
     }
 }
 
 /// Returns the rows of a block that pass `filter`.
-fn passing(block: &mut SpanBlock<'_>, filter: &Filter) -> Result<Rows, storage::Error> {
-    let (mut rows, is_sure) = filter.rows(&mut Columnar(block))?;
+fn filter_block(block: &mut SpanBlock<'_>, filter: &SpanFilter) -> Result<RowSet, storage::Error> {
+    let (mut rows, is_exact) = filter.matching_rows(&mut BlockColumns(block))?;
     // Decode the rows that the columns could not decide, and the rows that are stored verbatim.
-    let unsure: Vec<usize> = if is_sure { Vec::new() } else { rows.iter().collect() };
+    let undecided: Vec<usize> = if is_exact { Vec::new() } else { rows.iter().collect() };
     let mut span = Vec::new();
-    for row in unsure.into_iter().chain(block.whole()?) {
+    for row in undecided.into_iter().chain(block.verbatim_rows()?) {
         span.clear();
-        block.spans(row..row + 1, &mut span)?;
-        rows.set(row, filter.holds_alone(&Records(&span), 0));
+        block.decode_spans(row..row + 1, &mut span)?;
+        rows.set(row, filter.matches_locally(&RecordSpans(&span), 0));
     }
     Ok(rows)
 }
 
 /// Exposes a span block to the TraceQL evaluator as columns.
-pub(super) struct Columnar<'b, 'a>(pub(super) &'b mut SpanBlock<'a>);
+pub(super) struct BlockColumns<'b, 'a>(pub(super) &'b mut SpanBlock<'a>);
 
-impl Columnar<'_, '_> {
+impl BlockColumns<'_, '_> {
     /// Reads a string column and converts each distinct string with `value`. Rows without a value use the
     /// empty string.
-    fn texts(
+    fn string_column(
         &mut self,
         name: &str,
         value: impl Fn(&str) -> Value<'static>,
-    ) -> Result<Column, storage::Error> {
-        let Some(texts) = self.0.column(name)? else {
-            return Ok(Column { codes: vec![0; self.0.rows()], values: vec![value("").into()] });
+    ) -> Result<DictionaryColumn, storage::Error> {
+        let Some(strings) = self.0.column(name)? else {
+            return Ok(DictionaryColumn { codes: vec![0; self.0.rows()], values: vec![value("").into()] });
         };
-        let values = std::iter::once("").chain(texts.values.iter().map(String::as_str));
-        Ok(Column { codes: texts.codes, values: values.map(|text| value(text).into()).collect() })
+        let values = std::iter::once("").chain(strings.values.iter().map(String::as_str));
+        Ok(DictionaryColumn { codes: strings.codes, values: values.map(|text| value(text).into()).collect() })
     }
 
     /// Merges the per-type columns of a span attribute. Code 0 means that the attribute is absent.
-    fn attribute(&mut self, key: &str) -> Result<Column, storage::Error> {
-        let mut all = Column { codes: vec![0; self.0.rows()], values: vec![Values::default()] };
+    fn attribute_column(&mut self, key: &str) -> Result<DictionaryColumn, storage::Error> {
+        let mut merged =
+            DictionaryColumn { codes: vec![0; self.0.rows()], values: vec![AttributeValues::default()] };
         for kind in [column::TEXT, column::INT, column::FLOAT, column::BOOL, column::OTHER] {
-            let Some(texts) = self.0.column(&format!("{}{key}", char::from(kind)))? else { continue };
-            let before = all.values.len() as u32 - 1;
-            for (code, own) in all.codes.iter_mut().zip(&texts.codes).filter(|(_, own)| **own > 0) {
-                *code = before + own;
+            let Some(strings) = self.0.column(&format!("{}{key}", char::from(kind)))? else { continue };
+            let offset = merged.values.len() as u32 - 1;
+            for (code, typed_code) in
+                merged.codes.iter_mut().zip(&strings.codes).filter(|(_, typed_code)| **typed_code > 0)
+            {
+                *code = offset + typed_code;
             }
-            all.values.extend(texts.values.into_iter().map(|text| attribute_value(kind, text)));
+            merged.values.extend(strings.values.into_iter().map(|text| attribute_value(kind, text)));
         }
-        Ok(all)
+        Ok(merged)
     }
 
     /// Builds a column from each row's resource and scope.
-    fn of_contexts(&self, value: impl Fn(&[u8], &[u8]) -> Values<'static>) -> Column {
-        let codes = self.0.heads().iter().map(|head| head.context).collect();
+    fn context_column(&self, value: impl Fn(&[u8], &[u8]) -> AttributeValues<'static>) -> DictionaryColumn {
+        let codes = self.0.headers().iter().map(|head| head.context).collect();
         let contexts = self.0.contexts().iter();
-        Column { codes, values: contexts.map(|of| value(&of.resource, &of.scope)).collect() }
+        DictionaryColumn {
+            codes,
+            values: contexts.map(|context| value(&context.resource, &context.scope)).collect(),
+        }
     }
 
     /// Builds a column of resource or scope schema URLs.
-    fn schemas(&self, url: impl Fn(&SpanContext) -> &str) -> Column {
-        let codes = self.0.heads().iter().map(|head| head.context).collect();
+    fn schema_column(&self, url: impl Fn(&SpanContext) -> &str) -> DictionaryColumn {
+        let codes = self.0.headers().iter().map(|head| head.context).collect();
         let value = |context| Value::Text(url(context).to_owned().into()).into();
-        Column { codes, values: self.0.contexts().iter().map(value).collect() }
+        DictionaryColumn { codes, values: self.0.contexts().iter().map(value).collect() }
     }
 
     /// Builds a column with a separate value for each row.
-    fn each(&self, value: impl Fn(usize) -> Value<'static>) -> Column {
+    fn per_row_column(&self, value: impl Fn(usize) -> Value<'static>) -> DictionaryColumn {
         let rows = 0..self.0.rows();
-        Column {
+        DictionaryColumn {
             codes: rows.clone().map(|row| row as u32).collect(),
             values: rows.map(|row| value(row).into()).collect(),
         }
     }
 }
 
-fn attribute_value(kind: u8, text: String) -> Values<'static> {
+fn attribute_value(kind: u8, text: String) -> AttributeValues<'static> {
     match kind {
         column::TEXT => Value::Text(text.into()).into(),
         column::INT => Value::Int(text.parse().unwrap_or(0)).into(),
@@ -286,99 +292,107 @@ fn attribute_value(kind: u8, text: String) -> Values<'static> {
         column::BOOL => Value::Bool(text != "0").into(),
         _ => {
             let key_value = hex::decode(&text).unwrap_or_default();
-            any_values(protobuf::bytes(&key_value, 2)).into_owned()
+            decode_any_value(protobuf::bytes(&key_value, 2)).into_owned()
         }
     }
 }
 
-fn id(bytes: &[u8]) -> Value<'static> {
+fn id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).into())
 }
 
-impl Columns for Columnar<'_, '_> {
+impl SpanColumns for BlockColumns<'_, '_> {
     type Error = storage::Error;
 
-    fn count(&self) -> usize {
+    fn row_count(&self) -> usize {
         self.0.rows()
     }
 
-    fn column(&mut self, attribute: &Attribute) -> Result<Option<Column>, storage::Error> {
+    fn column(&mut self, attribute: &Attribute) -> Result<Option<DictionaryColumn>, storage::Error> {
         let text = |text: &str| Value::Text(text.to_owned().into());
         let number = |text: &str| text.parse().unwrap_or(0);
         Ok(Some(match attribute {
             Attribute::Intrinsic(field) => match field {
-                Intrinsic::Name => self.texts(column::NAME, text)?,
-                Intrinsic::StatusMessage => self.texts(column::MESSAGE, text)?,
-                Intrinsic::TraceState => self.texts(column::STATE, text)?,
-                Intrinsic::StartTime => self.each(|row| time(self.0.heads()[row].start_ns)),
-                Intrinsic::EndTime => self.each(|row| time(self.0.heads()[row].end_ns)),
+                Intrinsic::Name => self.string_column(column::NAME, text)?,
+                Intrinsic::StatusMessage => self.string_column(column::MESSAGE, text)?,
+                Intrinsic::TraceState => self.string_column(column::STATE, text)?,
+                Intrinsic::StartTime => self.per_row_column(|row| time_value(self.0.headers()[row].start_ns)),
+                Intrinsic::EndTime => self.per_row_column(|row| time_value(self.0.headers()[row].end_ns)),
                 Intrinsic::Status => {
-                    self.texts(column::CODE, |text| Value::Status(Status::of_number(number(text))))?
+                    self.string_column(column::CODE, |text| Value::Status(Status::of_number(number(text))))?
                 }
                 Intrinsic::Kind => {
-                    self.texts(column::KIND, |text| Value::Kind(Kind::of_number(number(text))))?
+                    self.string_column(column::KIND, |text| Value::Kind(Kind::of_number(number(text))))?
                 }
-                Intrinsic::SpanId => self.each(|row| id(&self.0.heads()[row].id)),
-                Intrinsic::ParentId => self.each(|row| id(&self.0.heads()[row].parent.unwrap_or_default())),
-                Intrinsic::Duration => self.each(|row| Value::Duration(duration(self.0, row))),
+                Intrinsic::SpanId => self.per_row_column(|row| id_value(&self.0.headers()[row].id)),
+                Intrinsic::ParentId => {
+                    self.per_row_column(|row| id_value(&self.0.headers()[row].parent.unwrap_or_default()))
+                }
+                Intrinsic::Duration => self.per_row_column(|row| Value::Duration(duration(self.0, row))),
                 Intrinsic::TraceId => {
                     let traces = self.0.traces();
-                    let rows =
-                        traces.iter().zip(0u32..).flat_map(|((_, rows), at)| rows.clone().map(move |_| at));
+                    let rows = traces
+                        .iter()
+                        .zip(0u32..)
+                        .flat_map(|((_, rows), index)| rows.clone().map(move |_| index));
                     let trace = |(id, _): &(TraceId, _)| {
                         Value::Text(id.to_string().trim_start_matches('0').to_owned().into()).into()
                     };
-                    Column { codes: rows.collect(), values: traces.iter().map(trace).collect() }
+                    DictionaryColumn { codes: rows.collect(), values: traces.iter().map(trace).collect() }
                 }
                 Intrinsic::ScopeName | Intrinsic::ScopeVersion => {
-                    self.of_contexts(|_, scope| field_of_context(*field, scope))
+                    self.context_column(|_, scope| owned_scope_field(*field, scope))
                 }
-                Intrinsic::ResourceSchema => self.schemas(|context| &context.resource_schema_url),
-                Intrinsic::ScopeSchema => self.schemas(|context| &context.scope_schema_url),
+                Intrinsic::ResourceSchema => self.schema_column(|context| &context.resource_schema_url),
+                Intrinsic::ScopeSchema => self.schema_column(|context| &context.scope_schema_url),
                 _ => return Ok(None),
             },
-            Attribute::Named(Scope::Span, key) => self.attribute(key)?,
+            Attribute::Named(Scope::Span, key) => self.attribute_column(key)?,
             Attribute::Named(Scope::Any, key) => {
-                let (mut own, resources) = (
-                    self.attribute(key)?,
-                    self.of_contexts(|resource, _| of_context(Scope::Any, key, resource)),
+                let (mut merged, resources) = (
+                    self.attribute_column(key)?,
+                    self.context_column(|resource, _| owned_context_values(Scope::Any, key, resource)),
                 );
-                let before = own.values.len() as u32;
+                let offset = merged.values.len() as u32;
                 for (code, resource) in
-                    own.codes.iter_mut().zip(resources.codes).filter(|(code, _)| **code == 0)
+                    merged.codes.iter_mut().zip(resources.codes).filter(|(code, _)| **code == 0)
                 {
-                    *code = before + resource;
+                    *code = offset + resource;
                 }
-                own.values.extend(resources.values);
-                own
+                merged.values.extend(resources.values);
+                merged
             }
             Attribute::Named(scope @ (Scope::Resource | Scope::Instrumentation), key) => {
-                self.of_contexts(|resource, of| {
-                    of_context(*scope, key, if *scope == Scope::Resource { resource } else { of })
+                self.context_column(|resource, scope_message| {
+                    owned_context_values(
+                        *scope,
+                        key,
+                        if *scope == Scope::Resource { resource } else { scope_message },
+                    )
                 })
             }
             Attribute::Named(Scope::Event | Scope::Link, _) | Attribute::OfParent(_) => return Ok(None),
         }))
     }
 
-    fn roots(&self) -> Rows {
-        let heads = self.0.heads();
-        Rows::of(heads.len(), |row| heads[row].parent.is_none_or(|parent| parent == [0; 8]))
+    fn roots(&self) -> RowSet {
+        let heads = self.0.headers();
+        RowSet::from_predicate(heads.len(), |row| heads[row].parent.is_none_or(|parent| parent == [0; 8]))
     }
 
     fn durations(&self) -> Vec<i64> {
         (0..self.0.rows()).map(|row| duration(self.0, row)).collect()
     }
 
-    fn starts(&self) -> Vec<u64> {
-        self.0.heads().iter().map(|head| head.start_ns).collect()
+    fn start_times(&self) -> Vec<u64> {
+        self.0.headers().iter().map(|head| head.start_ns).collect()
     }
 
     fn weights(&mut self) -> Result<Option<Vec<u64>>, storage::Error> {
         let Some(states) = self.0.column(column::STATE)? else { return Ok(None) };
         let sampling: Vec<HeadSampling> =
-            states.values.iter().map(|state| HeadSampling::read(state)).collect();
-        if sampling.iter().all(|of| of.is_of_all()) {
+            states.values.iter().map(|state| HeadSampling::from_trace_state(state)).collect();
+        if sampling.iter().all(|head_sampling| head_sampling.keeps_all()) {
             return Ok(None);
         }
         let rows = self.0.traces().iter().flat_map(|(id, rows)| rows.clone().map(move |row| (id, row)));
@@ -391,11 +405,11 @@ impl Columns for Columnar<'_, '_> {
     }
 }
 
-fn time(nanos: u64) -> Value<'static> {
+fn time_value(nanos: u64) -> Value<'static> {
     Value::Int(i64::try_from(nanos).unwrap_or(i64::MAX))
 }
 
 fn duration(block: &SpanBlock<'_>, row: usize) -> i64 {
-    let head = &block.heads()[row];
+    let head = &block.headers()[row];
     i64::try_from(head.end_ns.saturating_sub(head.start_ns)).unwrap_or(i64::MAX)
 }

@@ -12,21 +12,23 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status, span::Event, span::Link};
 use prost::Message;
 use tricord_fragment::QueryLimits;
-use tricord_fragment::trace::{Comparison, Condition, Field, Operand, SearchQuery, TraceSummary};
+use tricord_fragment::trace::{
+    ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceSummary,
+};
 use tricord_model::{SpanRecord, TraceId};
 
-use super::filter::Filter;
-use super::span_source::{SpanSource, Spans, Visitor};
+use super::filter::ConditionFilter;
+use super::span_source::{BatchVisitor, ScanBatch, SpanReader};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,
-    traces::{ContextVisitor, LongTraces, Wanted},
+    traces::{BlockPredicate, ContextVisitor, LongTraces},
 };
 
-struct InMemory(Vec<SpanRecord>);
+struct InMemorySpans(Vec<SpanRecord>);
 
-impl Spans for InMemory {
-    fn trace_parts(
+impl SpanReader for InMemorySpans {
+    fn visit_trace(
         &self,
         id: &TraceId,
         (start_ns, end_ns): (u64, u64),
@@ -37,17 +39,23 @@ impl Spans for InMemory {
         visit(spans.cloned().collect())
     }
 
-    fn parts(&self, _: (u64, u64), _: u64, _: &Wanted, visit: Visitor<'_>) -> Result<(), storage::Error> {
+    fn visit_batches(
+        &self,
+        _: (u64, u64),
+        _: u64,
+        _: &BlockPredicate,
+        visit: BatchVisitor<'_>,
+    ) -> Result<(), storage::Error> {
         const WINDOW_NS: u64 = 1_800_000_000_000;
         let mut spans = self.0.clone();
         spans.sort_by_key(|span| (std::cmp::Reverse(span.start_ns / WINDOW_NS), span.trace_id));
         for window in spans.chunk_by(|a, b| a.start_ns / WINDOW_NS == b.start_ns / WINDOW_NS) {
-            let begin_ns = window[0].start_ns / WINDOW_NS * WINDOW_NS;
-            let elsewhere = |id: &TraceId| self.0.iter().filter(|span| span.trace_id == *id).count();
-            let is_alone = |id: &TraceId, _| {
-                Ok(elsewhere(id) == window.iter().filter(|span| span.trace_id == *id).count())
+            let start_ns = window[0].start_ns / WINDOW_NS * WINDOW_NS;
+            let total_spans = |id: &TraceId| self.0.iter().filter(|span| span.trace_id == *id).count();
+            let is_complete = |id: &TraceId, _| {
+                Ok(total_spans(id) == window.iter().filter(|span| span.trace_id == *id).count())
             };
-            if visit(SpanSource::Records(window), begin_ns..begin_ns + WINDOW_NS, &is_alone)?.is_break() {
+            if visit(ScanBatch::Records(window), start_ns..start_ns + WINDOW_NS, &is_complete)?.is_break() {
                 break;
             }
         }
@@ -58,7 +66,7 @@ impl Spans for InMemory {
         Ok(LongTraces::new())
     }
 
-    fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {
+    fn visit_contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {
         let spans = self.0.iter().filter(|span| (range.0..=range.1).contains(&span.start_ns));
         spans.for_each(|span| visit(span.resource[..].into(), span.scope[..].into()));
         Ok(())
@@ -100,16 +108,16 @@ fn span(trace: u8, id: u8, parent: u8, start_ns: u64) -> Span {
     }
 }
 
-fn by(service: &str, span: &Span) -> SpanRecord {
+fn with_service(service: &str, span: &Span) -> SpanRecord {
     let attributes = vec![attribute("service.name", text(service)), attribute("zone", text("eu"))];
     record(&Resource { attributes, ..Resource::default() }, vec![], span)
 }
 
-fn condition(field: Field, op: Comparison, value: Operand) -> Condition {
-    Condition::new(field, op, value)
+fn condition(field: SpanField, op: ComparisonOp, value: ConditionValue) -> SpanCondition {
+    SpanCondition::new(field, op, value)
 }
 
-fn query(conditions: Vec<Condition>) -> SearchQuery {
+fn query(conditions: Vec<SpanCondition>) -> SearchQuery {
     SearchQuery {
         conditions,
         start_ns: 0,
@@ -122,11 +130,11 @@ fn query(conditions: Vec<Condition>) -> SearchQuery {
     }
 }
 
-fn find(source: &InMemory, query: &SearchQuery) -> Vec<TraceSummary> {
+fn find(source: &InMemorySpans, query: &SearchQuery) -> Vec<TraceSummary> {
     search::search(source, query, &QueryLimits::default(), &AtomicBool::new(false)).unwrap().items
 }
 
-fn rich() -> SpanRecord {
+fn rich_span() -> SpanRecord {
     let mut rich = span(1, 1, 7, 1000);
     rich.kind = 2;
     rich.status = Some(Status { message: "it broke".into(), code: 2 });
@@ -144,53 +152,53 @@ fn rich() -> SpanRecord {
     ];
     let attributes = vec![attribute("level", text("warn"))];
     rich.events = vec![Event { name: "exception".into(), attributes, ..Event::default() }];
-    by("shop", &rich)
+    with_service("shop", &rich)
 }
 
 #[track_caller]
-fn check(field: Field, op: Comparison, value: Operand, expected: bool) {
-    let shown = format!("{field:?} {op:?} {value:?}");
-    let filter = Filter::new(&[condition(field, op, value)], &[]).unwrap();
-    assert_eq!(filter.span_matches(&rich()), expected, "{shown}");
+fn check(field: SpanField, op: ComparisonOp, value: ConditionValue, expected: bool) {
+    let description = format!("{field:?} {op:?} {value:?}");
+    let filter = ConditionFilter::new(&[condition(field, op, value)], &[]).unwrap();
+    assert_eq!(filter.span_matches(&rich_span()), expected, "{description}");
 }
 
 #[test]
-fn conditions_look_where_they_say() {
-    use Comparison as C;
-    let t = |value: &str| Operand::Text(value.to_owned());
-    let named = |make: fn(String) -> Field, key: &str| make(key.to_owned());
-    check(Field::Name, C::Equal, t("op-1"), true);
-    check(Field::Name, C::Regex, t("op-[0-9]"), true);
-    check(Field::Name, C::Regex, t("p-1"), false);
-    check(Field::Name, C::NotRegex, t("p-1"), true);
-    check(Field::Duration, C::GreaterOrEqual, Operand::Int(100), true);
-    check(Field::Duration, C::Greater, Operand::Int(100), false);
-    check(Field::Duration, C::Less, Operand::Float(100.5), true);
-    check(Field::Status, C::Equal, t("error"), true);
-    check(Field::Status, C::NotEqual, t("ok"), true);
-    check(Field::Kind, C::Equal, t("server"), true);
-    check(Field::StatusMessage, C::Equal, t("it broke"), true);
-    check(Field::EventName, C::Equal, t("exception"), true);
-    check(Field::ParentId, C::Equal, t("0707070707070707"), true);
-    check(Field::ParentId, C::NotExists, Operand::Nil, false);
-    check(named(Field::Resource, "service.name"), C::Equal, t("shop"), true);
-    check(named(Field::Span, "service.name"), C::Equal, t("shop"), false);
+fn conditions_match_fields_in_their_scope() {
+    use ComparisonOp as C;
+    let t = |value: &str| ConditionValue::Text(value.to_owned());
+    let named = |make: fn(String) -> SpanField, key: &str| make(key.to_owned());
+    check(SpanField::Name, C::Equal, t("op-1"), true);
+    check(SpanField::Name, C::Regex, t("op-[0-9]"), true);
+    check(SpanField::Name, C::Regex, t("p-1"), false);
+    check(SpanField::Name, C::NotRegex, t("p-1"), true);
+    check(SpanField::Duration, C::GreaterOrEqual, ConditionValue::Int(100), true);
+    check(SpanField::Duration, C::Greater, ConditionValue::Int(100), false);
+    check(SpanField::Duration, C::Less, ConditionValue::Float(100.5), true);
+    check(SpanField::Status, C::Equal, t("error"), true);
+    check(SpanField::Status, C::NotEqual, t("ok"), true);
+    check(SpanField::Kind, C::Equal, t("server"), true);
+    check(SpanField::StatusMessage, C::Equal, t("it broke"), true);
+    check(SpanField::EventName, C::Equal, t("exception"), true);
+    check(SpanField::ParentId, C::Equal, t("0707070707070707"), true);
+    check(SpanField::ParentId, C::NotExists, ConditionValue::Nil, false);
+    check(named(SpanField::Resource, "service.name"), C::Equal, t("shop"), true);
+    check(named(SpanField::Span, "service.name"), C::Equal, t("shop"), false);
     // The span attribute shadows the resource attribute.
-    check(named(Field::Any, "zone"), C::Equal, t("us"), true);
-    check(named(Field::Any, "zone"), C::Equal, t("eu"), false);
-    check(named(Field::Resource, "zone"), C::Equal, t("eu"), true);
-    check(named(Field::Any, "service.name"), C::Equal, t("shop"), true);
-    check(named(Field::Span, "http.status_code"), C::GreaterOrEqual, Operand::Int(500), true);
-    check(named(Field::Span, "http.status_code"), C::Equal, Operand::Float(503.0), true);
-    check(named(Field::Span, "http.status_code"), C::Equal, t("503"), false);
-    check(named(Field::Span, "ratio"), C::Less, Operand::Int(1), true);
-    check(named(Field::Span, "retried"), C::Equal, Operand::Bool(true), true);
-    check(named(Field::Span, "tags"), C::Equal, t("b"), true);
-    check(named(Field::Span, "tags"), C::Equal, t("c"), false);
-    check(named(Field::Span, "none"), C::NotEqual, t("x"), false);
-    check(named(Field::Span, "none"), C::NotExists, Operand::Nil, true);
-    check(named(Field::Span, "zone"), C::Exists, Operand::Nil, true);
-    check(named(Field::Event, "level"), C::Equal, t("warn"), true);
+    check(named(SpanField::Any, "zone"), C::Equal, t("us"), true);
+    check(named(SpanField::Any, "zone"), C::Equal, t("eu"), false);
+    check(named(SpanField::Resource, "zone"), C::Equal, t("eu"), true);
+    check(named(SpanField::Any, "service.name"), C::Equal, t("shop"), true);
+    check(named(SpanField::Span, "http.status_code"), C::GreaterOrEqual, ConditionValue::Int(500), true);
+    check(named(SpanField::Span, "http.status_code"), C::Equal, ConditionValue::Float(503.0), true);
+    check(named(SpanField::Span, "http.status_code"), C::Equal, t("503"), false);
+    check(named(SpanField::Span, "ratio"), C::Less, ConditionValue::Int(1), true);
+    check(named(SpanField::Span, "retried"), C::Equal, ConditionValue::Bool(true), true);
+    check(named(SpanField::Span, "tags"), C::Equal, t("b"), true);
+    check(named(SpanField::Span, "tags"), C::Equal, t("c"), false);
+    check(named(SpanField::Span, "none"), C::NotEqual, t("x"), false);
+    check(named(SpanField::Span, "none"), C::NotExists, ConditionValue::Nil, true);
+    check(named(SpanField::Span, "zone"), C::Exists, ConditionValue::Nil, true);
+    check(named(SpanField::Event, "level"), C::Equal, t("warn"), true);
     for (key, value) in [
         ("http.status_code", "503"),
         ("retried", "true"),
@@ -201,15 +209,15 @@ fn conditions_look_where_they_say() {
         ("span.kind", "server"),
         ("otel.status_code", "ERROR"),
     ] {
-        check(named(Field::Anywhere, key), C::Equal, t(value), true);
+        check(named(SpanField::Anywhere, key), C::Equal, t(value), true);
     }
 }
 
 #[test]
-fn tags_are_texts_of_any_type() {
+fn tag_strings_match_values_of_any_type() {
     let tag = |key: &str, value: &str, expected: bool| {
-        let value = Operand::Text(value.to_owned());
-        check(Field::Anywhere(key.to_owned()), Comparison::Equal, value, expected);
+        let value = ConditionValue::Text(value.to_owned());
+        check(SpanField::Anywhere(key.to_owned()), ComparisonOp::Equal, value, expected);
     };
     tag("ratio", "0.50", true);
     tag("ratio", "5e-1", true);
@@ -225,61 +233,75 @@ fn tags_are_texts_of_any_type() {
 }
 
 #[test]
-fn a_part_of_a_text_is_enough_where_that_is_wanted() {
-    let holds = |key: &str, part: &str| {
-        let whole = condition(Field::Anywhere(key.into()), Comparison::Equal, Operand::Text(part.into()));
-        Filter::new(&[Condition { is_part: true, ..whole }], &[]).unwrap().span_matches(&rich())
+fn substring_conditions_ignore_case() {
+    let matches = |key: &str, substring: &str| {
+        let exact = condition(
+            SpanField::Anywhere(key.into()),
+            ComparisonOp::Equal,
+            ConditionValue::Text(substring.into()),
+        );
+        ConditionFilter::new(&[SpanCondition { is_substring: true, ..exact }], &[])
+            .unwrap()
+            .span_matches(&rich_span())
     };
-    assert!(holds("zone", "U") && holds("level", "AR") && holds("level", ""));
-    assert!(!holds("level", ".") && !holds("level", "<w") && !holds("none", ""));
-    assert!(holds("http.status_code", "503") && !holds("http.status_code", "50"));
+    assert!(matches("zone", "U") && matches("level", "AR") && matches("level", ""));
+    assert!(!matches("level", ".") && !matches("level", "<w") && !matches("none", ""));
+    assert!(matches("http.status_code", "503") && !matches("http.status_code", "50"));
 }
 
 #[test]
-fn links_and_events_have_fields_of_their_own() {
-    let mut linking = span(1, 1, 0, 1000);
+fn matches_link_and_event_fields() {
+    let mut linked_span = span(1, 1, 0, 1000);
     let link = |trace_id: Vec<u8>, id: u8| Link { trace_id, span_id: vec![id; 8], ..Link::default() };
-    linking.links = vec![link(vec![2; 16], 3), link([[0; 8], [4; 8]].concat(), 5)];
+    linked_span.links = vec![link(vec![2; 16], 3), link([[0; 8], [4; 8]].concat(), 5)];
     let event = |time_unix_nano| Event { time_unix_nano, ..Event::default() };
-    linking.events = vec![event(900), event(1_001_000)];
-    let record = by("shop", &linking);
-    let holds = |field: Field, op: Comparison, value: Operand| {
-        Filter::new(&[condition(field, op, value)], &[]).unwrap().span_matches(&record)
+    linked_span.events = vec![event(900), event(1_001_000)];
+    let record = with_service("shop", &linked_span);
+    let matches = |field: SpanField, op: ComparisonOp, value: ConditionValue| {
+        ConditionFilter::new(&[condition(field, op, value)], &[]).unwrap().span_matches(&record)
     };
-    let text = |text: &str| Operand::Text(text.to_owned());
-    assert!(holds(Field::LinkTraceId, Comparison::Equal, text(&"02".repeat(16))));
-    assert!(holds(Field::LinkTraceId, Comparison::Equal, text(&"04".repeat(8))), "without leading zeros");
-    assert!(!holds(Field::LinkTraceId, Comparison::Equal, text(&"03".repeat(8))));
-    assert!(holds(Field::LinkSpanId, Comparison::Regex, text("0505.*")));
-    assert!(holds(Field::EventTimeSinceStart, Comparison::Equal, Operand::Int(1_000_000)));
-    assert!(holds(Field::EventTimeSinceStart, Comparison::Less, Operand::Int(0)), "an event before its span");
-    let late = condition(Field::EventTimeSinceStart, Comparison::Greater, Operand::Int(5));
-    let shown = Filter::new(&[late], &[Field::LinkSpanId]).unwrap().shown(&record);
-    let shown: Vec<KeyValue> =
-        shown.iter().map(|bytes| KeyValue::decode(bytes.as_slice()).unwrap()).collect();
+    let text = |text: &str| ConditionValue::Text(text.to_owned());
+    assert!(matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"02".repeat(16))));
+    assert!(
+        matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"04".repeat(8))),
+        "without leading zeros"
+    );
+    assert!(!matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"03".repeat(8))));
+    assert!(matches(SpanField::LinkSpanId, ComparisonOp::Regex, text("0505.*")));
+    assert!(matches(SpanField::EventTimeSinceStart, ComparisonOp::Equal, ConditionValue::Int(1_000_000)));
+    assert!(
+        matches(SpanField::EventTimeSinceStart, ComparisonOp::Less, ConditionValue::Int(0)),
+        "an event before its span"
+    );
+    let late = condition(SpanField::EventTimeSinceStart, ComparisonOp::Greater, ConditionValue::Int(5));
+    let selected =
+        ConditionFilter::new(&[late], &[SpanField::LinkSpanId]).unwrap().selected_attributes(&record);
+    let selected: Vec<KeyValue> =
+        selected.iter().map(|bytes| KeyValue::decode(bytes.as_slice()).unwrap()).collect();
     let expected = [("event:timeSinceStart", "1ms"), ("link:spanID", "0303030303030303")];
-    assert_eq!(shown, expected.map(|(key, value)| attribute(key, Value::StringValue(value.to_owned()))));
+    assert_eq!(selected, expected.map(|(key, value)| attribute(key, Value::StringValue(value.to_owned()))));
 }
 
 #[test]
-fn a_malformed_expression_is_refused() {
-    let wrong = condition(Field::Name, Comparison::Regex, Operand::Text("(".into()));
-    assert!(Filter::new(&[wrong], &[]).is_err());
+fn rejects_malformed_regex() {
+    let malformed = condition(SpanField::Name, ComparisonOp::Regex, ConditionValue::Text("(".into()));
+    assert!(ConditionFilter::new(&[malformed], &[]).is_err());
 }
 
 #[test]
-fn the_newest_traces_come_first_and_ids_break_ties() {
+fn orders_traces_newest_first_then_by_id() {
     const HOUR: u64 = 3_600_000_000_000;
     let mut spans = Vec::new();
     for trace in 1..=9u8 {
         let start = HOUR * 100 + HOUR * u64::from(trace / 2);
-        spans.push(by("a", &span(trace, 1, 0, start)));
-        spans.push(by("b", &span(trace, 2, 1, start + 50)));
+        spans.push(with_service("a", &span(trace, 1, 0, start)));
+        spans.push(with_service("b", &span(trace, 2, 1, start + 50)));
     }
-    let source = InMemory(spans);
-    let mut asked = query(vec![condition(Field::Name, Comparison::Equal, Operand::Text("op-2".into()))]);
-    asked.limit = 5;
-    let found = find(&source, &asked);
+    let source = InMemorySpans(spans);
+    let mut request =
+        query(vec![condition(SpanField::Name, ComparisonOp::Equal, ConditionValue::Text("op-2".into()))]);
+    request.limit = 5;
+    let found = find(&source, &request);
     let ids: Vec<u8> = found.iter().map(|trace| trace.trace_id[0]).collect();
     assert_eq!(ids, [8, 9, 6, 7, 4]);
     let first = &found[0];
@@ -287,71 +309,80 @@ fn the_newest_traces_come_first_and_ids_break_ties() {
     assert_eq!((first.start_ns, first.duration_ns), (HOUR * 104, 850));
     assert_eq!((first.matched.len(), first.matched_total), (1, 1));
     assert_eq!(first.services, [("a".to_owned(), 1, 0), ("b".to_owned(), 1, 0)]);
-    asked.max_trace_ns = 550;
-    let ids: Vec<u8> = find(&source, &asked).iter().map(|trace| trace.trace_id[0]).collect();
+    request.max_trace_ns = 550;
+    let ids: Vec<u8> = find(&source, &request).iter().map(|trace| trace.trace_id[0]).collect();
     assert_eq!(ids, [4, 5, 2, 3, 1]);
-    asked.conditions.push(condition(Field::RootServiceName, Comparison::NotEqual, Operand::Text("a".into())));
-    assert_eq!(find(&source, &asked), []);
+    request.conditions.push(condition(
+        SpanField::RootServiceName,
+        ComparisonOp::NotEqual,
+        ConditionValue::Text("a".into()),
+    ));
+    assert_eq!(find(&source, &request), []);
 }
 
 #[test]
-fn a_scan_that_ends_early_finds_the_same() {
+fn early_termination_finds_newest_traces() {
     const MINUTE: u64 = 60_000_000_000;
     let mut spans = Vec::new();
-    for at in 0..40_000u64 {
-        let mut one = span(1, 1, 0, MINUTE * 600 + at * MINUTE / 50);
-        one.trace_id = [&[1u8; 8], at.to_be_bytes().as_slice()].concat();
-        spans.push(by("a", &one));
+    for index in 0..40_000u64 {
+        let mut root = span(1, 1, 0, MINUTE * 600 + index * MINUTE / 50);
+        root.trace_id = [&[1u8; 8], index.to_be_bytes().as_slice()].concat();
+        spans.push(with_service("a", &root));
     }
-    let all = spans.len();
-    let source = InMemory(spans);
+    let total = spans.len();
+    let source = InMemorySpans(spans);
     let found =
         search::search(&source, &query(vec![]), &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
     let ids: Vec<u64> =
         found.items.iter().map(|trace| u64::from_be_bytes(trace.trace_id[8..].try_into().unwrap())).collect();
     assert_eq!(ids, (39_980..40_000).rev().collect::<Vec<_>>());
-    assert!((found.spans as usize) < all, "the scan went to the end");
+    assert!((found.spans as usize) < total, "the scan did not stop early");
 }
 
 #[test]
-fn lists_name_what_spans_have() {
-    let source = InMemory(vec![rich(), by("pay", &span(2, 2, 0, 5)), by("pay", &span(3, 2, 0, 6))]);
-    let go = AtomicBool::new(false);
-    let operations = lists::operations(&source, "", (0, 0), &go).unwrap().items;
+fn lists_operations_tags_and_values() {
+    let source = InMemorySpans(vec![
+        rich_span(),
+        with_service("pay", &span(2, 2, 0, 5)),
+        with_service("pay", &span(3, 2, 0, 6)),
+    ]);
+    let cancelled = AtomicBool::new(false);
+    let operations = lists::operations(&source, "", (0, 0), &cancelled).unwrap().items;
     let operations: Vec<_> =
         operations.iter().map(|o| (o.service.as_str(), o.name.as_str(), o.kind.as_str())).collect();
     assert_eq!(operations, [("pay", "op-2", ""), ("shop", "op-1", "server")]);
-    assert_eq!(lists::operations(&source, "shop", (0, 0), &go).unwrap().items.len(), 1);
-    let tags = lists::tags(&source, (0, 0), None, &go).unwrap().items;
+    assert_eq!(lists::operations(&source, "shop", (0, 0), &cancelled).unwrap().items.len(), 1);
+    let tags = lists::tags(&source, (0, 0), None, &cancelled).unwrap().items;
     for tag in ["resource\0service.name", "span\0http.status_code", "event\0level"] {
         assert!(tags.iter().any(|found| found == tag), "{tag:?} is not in {tags:?}");
     }
-    let values = |field: Field, conditions: &[Condition]| {
-        let filter = Filter::new(conditions, &[]).unwrap();
-        lists::tag_values(&source, &field, &filter, (0, 0), 0, &go).unwrap().items
+    let values = |field: SpanField, conditions: &[SpanCondition]| {
+        let filter = ConditionFilter::new(conditions, &[]).unwrap();
+        lists::tag_values(&source, &field, &filter, (0, 0), 0, &cancelled).unwrap().items
     };
-    assert_eq!(values(Field::Resource("service.name".into()), &[]), ["string\0pay", "string\0shop"]);
-    assert_eq!(values(Field::Span("http.status_code".into()), &[]), ["int\u{0}503"]);
-    assert_eq!(values(Field::Status, &[]), ["keyword\0error", "keyword\0unset"]);
-    assert_eq!(values(Field::RootServiceName, &[]), ["string\0pay"]);
-    let failed = condition(Field::Status, Comparison::Equal, Operand::Text("error".into()));
-    assert_eq!(values(Field::Name, &[failed]), ["string\0op-1"]);
+    assert_eq!(values(SpanField::Resource("service.name".into()), &[]), ["string\0pay", "string\0shop"]);
+    assert_eq!(values(SpanField::Span("http.status_code".into()), &[]), ["int\u{0}503"]);
+    assert_eq!(values(SpanField::Status, &[]), ["keyword\0error", "keyword\0unset"]);
+    assert_eq!(values(SpanField::RootServiceName, &[]), ["string\0pay"]);
+    let failed = condition(SpanField::Status, ComparisonOp::Equal, ConditionValue::Text("error".into()));
+    assert_eq!(values(SpanField::Name, &[failed]), ["string\0op-1"]);
 }
 
 #[test]
-fn what_is_shown_of_a_span_is_what_was_asked_for() {
-    let mut asked = query(vec![condition(Field::Status, Comparison::Equal, Operand::Text("error".into()))]);
-    asked.select = vec![Field::Any("zone".into()), Field::Any("none".into())];
-    let found = find(&InMemory(vec![rich()]), &asked);
-    let shown: Vec<KeyValue> = found[0].matched[0]
+fn returns_filtered_and_selected_fields() {
+    let mut request =
+        query(vec![condition(SpanField::Status, ComparisonOp::Equal, ConditionValue::Text("error".into()))]);
+    request.select = vec![SpanField::Any("zone".into()), SpanField::Any("none".into())];
+    let found = find(&InMemorySpans(vec![rich_span()]), &request);
+    let selected: Vec<KeyValue> = found[0].matched[0]
         .attributes
         .iter()
         .map(|bytes| KeyValue::decode(bytes.as_slice()).unwrap())
         .collect();
-    assert_eq!(shown, [attribute("status", text("error")), attribute("zone", text("us"))]);
+    assert_eq!(selected, [attribute("status", text("error")), attribute("zone", text("us"))]);
 }
 
-fn fixture(path: &Path) -> Vec<SpanRecord> {
+fn load_fixture(path: &Path) -> Vec<SpanRecord> {
     let json = std::fs::read(path).unwrap();
     let request: ExportTraceServiceRequest = serde_json::from_slice(&json).unwrap();
     let mut records = Vec::new();
@@ -381,46 +412,55 @@ fn fixture_time(text: &str) -> u64 {
     not(jaeger_fixtures),
     ignore = "needs the data of Jaeger's storage suite in ../shared/jaeger-fixtures"
 )]
-fn jaegers_own_queries_find_what_they_should() {
+fn passes_jaeger_storage_suite() {
     let dir = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../shared/jaeger-fixtures");
     let mut names = Vec::new();
     let mut spans = Vec::new();
     for entry in std::fs::read_dir(dir.join("traces")).unwrap() {
         let path = entry.unwrap().path();
-        let records = fixture(&path);
+        let records = load_fixture(&path);
         names.push((path.file_stem().unwrap().to_str().unwrap().to_owned(), records[0].trace_id.0));
         spans.extend(records);
     }
-    let source = InMemory(spans);
+    let source = InMemorySpans(spans);
     let queries: serde_json::Value =
         serde_json::from_slice(&std::fs::read(dir.join("queries.json")).unwrap()).unwrap();
     let cases = queries.as_array().unwrap();
     for case in cases {
-        let asked = &case["Query"];
-        let name = |key: &str| asked[key].as_str().unwrap().to_owned();
-        let service = Field::Resource("service.name".into());
-        let mut conditions = vec![condition(service, Comparison::Equal, Operand::Text(name("ServiceName")))];
+        let request = &case["Query"];
+        let name = |key: &str| request[key].as_str().unwrap().to_owned();
+        let service = SpanField::Resource("service.name".into());
+        let mut conditions =
+            vec![condition(service, ComparisonOp::Equal, ConditionValue::Text(name("ServiceName")))];
         if !name("OperationName").is_empty() {
-            conditions.push(condition(Field::Name, Comparison::Equal, Operand::Text(name("OperationName"))));
+            conditions.push(condition(
+                SpanField::Name,
+                ComparisonOp::Equal,
+                ConditionValue::Text(name("OperationName")),
+            ));
         }
         for (key, op) in
-            [("DurationMin", Comparison::GreaterOrEqual), ("DurationMax", Comparison::LessOrEqual)]
+            [("DurationMin", ComparisonOp::GreaterOrEqual), ("DurationMax", ComparisonOp::LessOrEqual)]
         {
-            let bound = asked[key].as_i64().unwrap();
+            let bound = request[key].as_i64().unwrap();
             if bound > 0 {
-                conditions.push(condition(Field::Duration, op, Operand::Int(bound)));
+                conditions.push(condition(SpanField::Duration, op, ConditionValue::Int(bound)));
             }
         }
-        for (key, value) in asked["Tags"].as_object().into_iter().flatten() {
+        for (key, value) in request["Tags"].as_object().into_iter().flatten() {
             let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            conditions.push(condition(Field::Anywhere(key.clone()), Comparison::Equal, Operand::Text(value)));
+            conditions.push(condition(
+                SpanField::Anywhere(key.clone()),
+                ComparisonOp::Equal,
+                ConditionValue::Text(value),
+            ));
         }
-        let mut asked_for = query(conditions);
-        asked_for.limit = asked["NumTraces"].as_u64().unwrap() as u32;
-        asked_for.start_ns = fixture_time(asked["StartTimeMin"].as_str().unwrap());
-        asked_for.end_ns = fixture_time(asked["StartTimeMax"].as_str().unwrap());
+        let mut search_query = query(conditions);
+        search_query.limit = request["NumTraces"].as_u64().unwrap() as u32;
+        search_query.start_ns = fixture_time(request["StartTimeMin"].as_str().unwrap());
+        search_query.end_ns = fixture_time(request["StartTimeMax"].as_str().unwrap());
         let mut found: Vec<&str> = Vec::new();
-        for trace in find(&source, &asked_for) {
+        for trace in find(&source, &search_query) {
             found.extend(names.iter().filter(|(_, id)| *id == trace.trace_id).map(|(name, _)| name.as_str()));
         }
         found.sort_unstable();

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use smallvec::SmallVec;
-pub(super) use tricord_model::protobuf::{Fields, bytes, messages, number, text};
+pub(super) use tricord_model::protobuf::{ProtoFields, bytes, messages, number, text};
 
 /// Field numbers of `opentelemetry.proto.trace.v1.Span`.
 pub(super) mod span {
@@ -80,15 +80,15 @@ pub(super) const LINK_ATTRIBUTES: u32 = 4;
 
 /// An encoded `KeyValue` with its key and its encoded value.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Attribute<'a> {
+pub(super) struct RawAttribute<'a> {
     pub(super) key_value: &'a [u8],
     pub(super) key: &'a str,
     pub(super) value: &'a [u8],
 }
 
 /// Iterates over the attributes in the given field of a protobuf message.
-pub(super) fn attributes(message: &[u8], number: u32) -> impl Iterator<Item = Attribute<'_>> {
-    messages(message, number).map(|key_value| Attribute {
+pub(super) fn attributes(message: &[u8], field_number: u32) -> impl Iterator<Item = RawAttribute<'_>> {
+    messages(message, field_number).map(|key_value| RawAttribute {
         key_value,
         key: text(key_value, 1),
         value: bytes(key_value, 2),
@@ -96,24 +96,24 @@ pub(super) fn attributes(message: &[u8], number: u32) -> impl Iterator<Item = At
 }
 
 /// Like [`attributes`], but yields only the attributes named `key`.
-pub(super) fn attributes_of<'a>(
+pub(super) fn attributes_with_key<'a>(
     message: &'a [u8],
-    number: u32,
+    field_number: u32,
     key: &'a str,
-) -> impl Iterator<Item = Attribute<'a>> {
-    attributes(message, number).filter(move |attribute| attribute.key == key)
+) -> impl Iterator<Item = RawAttribute<'a>> {
+    attributes(message, field_number).filter(move |attribute| attribute.key == key)
 }
 
 /// Returns the `service.name` of a resource, or an empty string if it has none.
 pub(super) fn service(resource: &[u8]) -> &str {
-    attributes_of(resource, RESOURCE_ATTRIBUTES, "service.name")
+    attributes_with_key(resource, RESOURCE_ATTRIBUTES, "service.name")
         .next()
         .map_or("", |found| text(found.value, 1))
 }
 
 /// A value that can be compared.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Scalar<'a> {
+pub(super) enum ScalarValue<'a> {
     Text(&'a str),
     Id(&'a [u8]),
     Int(i64),
@@ -124,7 +124,7 @@ pub(super) enum Scalar<'a> {
     Other(&'a [u8]),
 }
 
-impl Scalar<'_> {
+impl ScalarValue<'_> {
     /// Returns the type name that tag value lists report.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
@@ -136,46 +136,46 @@ impl Scalar<'_> {
     }
 }
 
-impl std::fmt::Display for Scalar<'_> {
+impl std::fmt::Display for ScalarValue<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Text(text) => f.write_str(text),
             Self::Id(id) => id.iter().try_for_each(|byte| write!(f, "{byte:02x}")),
             Self::Int(number) => number.fmt(f),
             Self::Float(number) => number.fmt(f),
-            Self::Bool(truth) => truth.fmt(f),
+            Self::Bool(flag) => flag.fmt(f),
             Self::Other(_) => Ok(()),
         }
     }
 }
 
 /// The values of a field in one span.
-pub(super) type Scalars<'a> = SmallVec<[Scalar<'a>; 2]>;
+pub(super) type ScalarValues<'a> = SmallVec<[ScalarValue<'a>; 2]>;
 
 /// Returns whether an `AnyValue` is an array.
 pub(super) fn is_list(any_value: &[u8]) -> bool {
-    Fields(any_value).last().is_some_and(|(number, _)| number == 5)
+    ProtoFields(any_value).last().is_some_and(|(number, _)| number == 5)
 }
 
 /// Returns whether an `AnyValue` equals a JSON value.
-pub(super) fn is_json(any_value: &[u8], json: &Value) -> bool {
-    let Some((number, wire)) = Fields(any_value).last() else {
+pub(super) fn equals_json(any_value: &[u8], json: &Value) -> bool {
+    let Some((number, wire)) = ProtoFields(any_value).last() else {
         return json.is_null();
     };
     match (number, json) {
         (1, Value::String(text)) => wire.bytes() == text.as_bytes(),
-        (2, Value::Bool(truth)) => (wire.number() != 0) == *truth,
+        (2, Value::Bool(flag)) => (wire.number() != 0) == *flag,
         (3, Value::Number(number)) => number.as_i64() == Some(wire.number() as i64),
         (4, Value::Number(number)) => number.as_f64() == Some(f64::from_bits(wire.number())),
         (5, Value::Array(list)) => {
             let mut elements = messages(wire.bytes(), 1);
-            list.iter().all(|json| elements.next().is_some_and(|element| is_json(element, json)))
+            list.iter().all(|json| elements.next().is_some_and(|element| equals_json(element, json)))
                 && elements.next().is_none()
         }
         (6, Value::Object(map)) => {
             let mut pairs = messages(wire.bytes(), 1);
             let is_same =
-                |pair: &[u8]| map.get(text(pair, 1)).is_some_and(|json| is_json(bytes(pair, 2), json));
+                |pair: &[u8]| map.get(text(pair, 1)).is_some_and(|json| equals_json(bytes(pair, 2), json));
             messages(wire.bytes(), 1).count() == map.len() && pairs.all(is_same)
         }
         _ => false,
@@ -183,28 +183,28 @@ pub(super) fn is_json(any_value: &[u8], json: &Value) -> bool {
 }
 
 /// Appends an `AnyValue` to `out`. For an array, appends its elements.
-pub(super) fn scalars<'a>(any_value: &'a [u8], out: &mut Scalars<'a>) {
-    let Some((number, wire)) = Fields(any_value).last() else {
+pub(super) fn push_scalars<'a>(any_value: &'a [u8], out: &mut ScalarValues<'a>) {
+    let Some((number, wire)) = ProtoFields(any_value).last() else {
         return;
     };
     out.push(match number {
-        1 => Scalar::Text(std::str::from_utf8(wire.bytes()).unwrap_or_default()),
-        2 => Scalar::Bool(wire.number() != 0),
-        3 => Scalar::Int(wire.number() as i64),
-        4 => Scalar::Float(f64::from_bits(wire.number())),
+        1 => ScalarValue::Text(std::str::from_utf8(wire.bytes()).unwrap_or_default()),
+        2 => ScalarValue::Bool(wire.number() != 0),
+        3 => ScalarValue::Int(wire.number() as i64),
+        4 => ScalarValue::Float(f64::from_bits(wire.number())),
         5 => {
             // Flatten only one level. Nested arrays stay opaque.
             for element in messages(wire.bytes(), 1) {
-                let mut inner = Scalars::new();
-                if Fields(element).last().is_some_and(|(number, _)| number < 5) {
-                    scalars(element, &mut inner);
+                let mut inner = ScalarValues::new();
+                if ProtoFields(element).last().is_some_and(|(number, _)| number < 5) {
+                    push_scalars(element, &mut inner);
                 } else {
-                    inner.push(Scalar::Other(element));
+                    inner.push(ScalarValue::Other(element));
                 }
                 out.extend(inner);
             }
             return;
         }
-        _ => Scalar::Other(any_value),
+        _ => ScalarValue::Other(any_value),
     });
 }

@@ -6,15 +6,15 @@ use tricord_model::{BatchWriter, LogRow};
 use super::*;
 
 /// Wraps a node and reports an older storage format.
-struct Older(Arc<dyn DataNode>);
+struct OldFormatNode(Arc<dyn DataNode>);
 
 #[async_trait::async_trait]
-impl DataNode for Older {
+impl DataNode for OldFormatNode {
     async fn write(&self, _: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
         self.0.replicate(request).await
@@ -29,56 +29,60 @@ impl DataNode for Older {
         self.0.install_snapshot(chunks).await
     }
     async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn execute(&self, _: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
-        Err(gone())
+        Err(node_down())
     }
     async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
         Ok(pb::NodeStatusResponse { format: 4, ..Default::default() })
     }
 }
 
-fn record() -> Vec<u8> {
+fn log_batch() -> Vec<u8> {
     let mut chunk = LogsWriter::new();
     chunk.push(&[("app", "shop")], &LogRow { time_ns: START_MS * 1_000_000, line: "sold", metadata: &[] });
     let mut batch = BatchWriter::default();
-    batch.logs(&chunk.finish());
+    batch.push_log_chunk(&chunk.finish());
     batch.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_records_wait_until_all_replicas_can_read_them() {
+async fn rejects_logs_until_all_replicas_support_them() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1, 2], &[], 2, 2));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2], &[], 2, 2));
     let second = start(&cluster, dir.path(), 2).await;
     let service = cluster.data_node(NodeId(2)).unwrap();
-    cluster.set_local(NodeId(2), Arc::new(Older(service)));
+    cluster.set_local(NodeId(2), Arc::new(OldFormatNode(service)));
     let first = start(&cluster, dir.path(), 1).await;
     must_write(&cluster, 0, 0).await;
     let started = Instant::now();
-    let refused = loop {
-        let error = send_batch(&cluster, 0, record(), 3_000).await.expect_err("the follower cannot read it");
+    let rejection = loop {
+        let error =
+            send_batch(&cluster, 0, log_batch(), 3_000).await.expect_err("the follower cannot read it");
         // Initially the follower has not reported its format.
         if error.kind == ErrorKind::Overloaded {
             break error;
         }
         assert!(error.retryable() && started.elapsed() < DEADLINE, "{error:?}");
     };
-    assert!(refused.message.contains("data node 2") && refused.message.contains("upgrade it"), "{refused}");
+    assert!(
+        rejection.message.contains("data node 2") && rejection.message.contains("upgrade it"),
+        "{rejection}"
+    );
     must_write(&cluster, 0, 1).await;
-    assert_eq!(read(&cluster, 1).await[&0], [0, 1], "samples go on");
+    assert_eq!(read(&cluster, 1).await[&0], [0, 1], "metric samples are still accepted");
 
     kill(&cluster, second, 2).await;
     let second = start(&cluster, dir.path(), 2).await;
     let started = Instant::now();
-    while let Err(error) = send_batch(&cluster, 0, record(), 3_000).await {
+    while let Err(error) = send_batch(&cluster, 0, log_batch(), 3_000).await {
         assert!(error.retryable() && started.elapsed() < DEADLINE, "{error:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -88,26 +92,26 @@ async fn log_records_wait_until_all_replicas_can_read_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_waits_until_the_joiner_can_read_it() {
+async fn defers_snapshot_until_joining_replica_supports_format() {
     let dir = TempDir::new().unwrap();
-    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
     let first =
         start_with(&cluster, dir.path(), 1, Config { log_keep_segments: 0, ..Config::default() }).await;
     for shard in 0..SHARDS {
         must_write(&cluster, shard, 0).await;
     }
-    send_batch(&cluster, 0, record(), 3_000).await.unwrap();
+    send_batch(&cluster, 0, log_batch(), 3_000).await.unwrap();
     first.service().flush(pb::FlushRequest::default()).await.unwrap();
     let trimmed = || matches!(first.replicas.store.entries(ShardId(0), tricord_model::Seq(0), 1), Ok(None));
     wait_until(trimmed).await;
     let second = start(&cluster, dir.path(), 2).await;
     let service = cluster.data_node(NodeId(2)).unwrap();
-    cluster.set_local(NodeId(2), Arc::new(Older(service.clone())));
-    cluster.set_map(map(100, &[1], &[2], 2, 1));
+    cluster.set_local(NodeId(2), Arc::new(OldFormatNode(service.clone())));
+    cluster.set_map(shard_map(100, &[1], &[2], 2, 1));
     let joined = |config: &ShardConfig| config.in_sync.contains(&NodeId(2));
     cluster.wait_for(DEADLINE, |map| map.shards.iter().skip(1).all(joined)).await.unwrap();
     must_write(&cluster, 0, 1).await;
-    assert!(!joined(&cluster.map().shards[0]) && second.replicas.store.series_in(ShardId(0)) == 0);
+    assert!(!joined(&cluster.map().shards[0]) && second.replicas.store.series_count(ShardId(0)) == 0);
 
     cluster.set_local(NodeId(2), service);
     cluster.wait_for(DEADLINE, |map| map.shards.iter().all(joined)).await.unwrap();

@@ -10,12 +10,12 @@ use crate::Error;
 const LIST: u8 = 1;
 const ROARING: u8 = 2;
 /// Up to this number of series, a delta-encoded list is smaller than a bitmap with its header.
-const LIST_UP_TO: u64 = 64;
+const MAX_LIST_LEN: u64 = 64;
 
 /// Encodes a set of series IDs.
 pub fn encode(ids: &RoaringBitmap) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    if ids.len() <= LIST_UP_TO {
+    if ids.len() <= MAX_LIST_LEN {
         bytes.push(LIST);
         let mut previous = 0;
         for id in ids {
@@ -25,7 +25,8 @@ pub fn encode(ids: &RoaringBitmap) -> Result<Vec<u8>, Error> {
         return Ok(bytes);
     }
     bytes.push(ROARING);
-    ids.serialize_into(&mut bytes).map_err(|error| Error::Io(format!("cannot write a bitmap: {error}")))?;
+    ids.serialize_into(&mut bytes)
+        .map_err(|error| Error::Io(format!("cannot serialize postings bitmap: {error}")))?;
     Ok(bytes)
 }
 
@@ -34,18 +35,19 @@ pub fn decode(bytes: &[u8]) -> Result<RoaringBitmap, Error> {
     match bytes.split_first() {
         Some((&LIST, list)) => {
             let mut input = Reader::new(list);
-            let mut list = SmallVec::<[u32; LIST_UP_TO as usize]>::new();
+            let mut list = SmallVec::<[u32; MAX_LIST_LEN as usize]>::new();
             let mut previous = 0u32;
             while !input.is_empty() {
                 previous = previous.saturating_add(input.u32()?);
                 list.push(previous);
             }
-            RoaringBitmap::from_sorted_iter(list)
-                .map_err(|_| Error::corrupt("a set of series does not ascend"))
+            RoaringBitmap::from_sorted_iter(list).map_err(|_| Error::corrupt("postings list is not sorted"))
         }
         Some((&ROARING, bitmap)) => RoaringBitmap::deserialize_from(bitmap)
-            .map_err(|error| Error::corrupt(format!("a bitmap of series cannot be read: {error}"))),
-        _ => Err(Error::corrupt("a set of series has an unknown codec: it may be of a newer build")),
+            .map_err(|error| Error::corrupt(format!("cannot decode postings bitmap: {error}"))),
+        _ => Err(Error::corrupt(
+            "postings have an unknown codec; they may have been written by a newer Tricord version",
+        )),
     }
 }
 
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_of_any_size_come_back() {
+    fn postings_of_any_size_round_trip() {
         for set in [vec![], vec![0], vec![5, 9, 70_000], (0..5000).map(|n| n * 3).collect::<Vec<u32>>()] {
             let ids = RoaringBitmap::from_iter(set);
             let encoded = encode(&ids).unwrap();

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use tricord_model::codec::{Reader, Writer};
 
-use super::{pack, unpack};
+use super::{compress_block, decompress_block};
 use crate::Error;
 
 const VERSION: u8 = 1;
@@ -17,20 +17,20 @@ pub const LONG_COLUMNS_PER_BLOCK: usize = 8;
 /// Collects the distinct timestamp columns of a window and assigns IDs in order of first use.
 #[derive(Default)]
 pub struct TimesBuilder {
-    numbers: HashMap<Vec<i64>, u32>,
+    ids: HashMap<Vec<i64>, u32>,
     columns: Vec<Vec<i64>>,
 }
 
 impl TimesBuilder {
     /// Returns the ID of the column with these timestamps, adding the column if it is new.
-    pub fn number(&mut self, times: &[i64]) -> u32 {
-        if let Some(number) = self.numbers.get(times) {
-            return *number;
+    pub fn intern(&mut self, times: &[i64]) -> u32 {
+        if let Some(id) = self.ids.get(times) {
+            return *id;
         }
-        let number = self.columns.len() as u32;
-        self.numbers.insert(times.to_vec(), number);
+        let id = self.columns.len() as u32;
+        self.ids.insert(times.to_vec(), id);
         self.columns.push(times.to_vec());
-        number
+        id
     }
 
     /// Encodes all columns and returns the blocks in ID order.
@@ -53,12 +53,12 @@ pub fn encode(columns: &[Vec<i64>]) -> Result<Vec<u8>, Error> {
             (previous, delta) = (*time, next);
         }
     }
-    pack(VERSION, &body)
+    compress_block(VERSION, &body)
 }
 
 /// Decodes all columns of a block.
 pub fn decode(block: &[u8]) -> Result<Vec<Vec<i64>>, Error> {
-    let body = unpack(VERSION, block, "timestamp")?;
+    let body = decompress_block(VERSION, block, "timestamp")?;
     let input = &mut Reader::new(&body);
     let count = input.count(1)?;
     let mut columns = Vec::with_capacity(count);
@@ -81,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_columns_are_stored_once() {
+    fn deduplicates_equal_columns() {
         let mut builder = TimesBuilder::default();
         let scrape =
             |shift: i64| (0..120).map(|n| 1_700_000_000_000 + shift + n * 15_000).collect::<Vec<_>>();
-        let numbers: Vec<u32> = (0..1000).map(|n| builder.number(&scrape(n % 100))).collect();
-        assert_eq!((numbers[5], numbers[105], numbers[99]), (5, 5, 99));
+        let ids: Vec<u32> = (0..1000).map(|n| builder.intern(&scrape(n % 100))).collect();
+        assert_eq!((ids[5], ids[105], ids[99]), (5, 5, 99));
         let blocks = builder.finish().unwrap();
         assert_eq!(blocks.len(), 2);
         assert_eq!(decode(&blocks[1]).unwrap()[99 - COLUMNS_PER_BLOCK], scrape(99));

@@ -4,7 +4,7 @@ pub(crate) const OTHER: u8 = 0;
 const LETTER: u8 = 1;
 pub(crate) const DIGIT: u8 = 2;
 /// The class of each byte. `_` counts as a letter.
-pub(crate) const CLASSES: [u8; 256] = {
+pub(crate) const BYTE_CLASSES: [u8; 256] = {
     let mut classes = [OTHER; 256];
     let mut byte = 0usize;
     while byte < 128 {
@@ -19,20 +19,20 @@ pub(crate) const CLASSES: [u8; 256] = {
 };
 
 /// Returns whether a byte is an ASCII letter, digit or underscore.
-pub(crate) fn is_word(byte: u8) -> bool {
-    CLASSES[usize::from(byte)] != OTHER
+pub(crate) fn is_word_byte(byte: u8) -> bool {
+    BYTE_CLASSES[usize::from(byte)] != OTHER
 }
 
 /// Length of a UUID in characters.
-pub(crate) const UUID: usize = 36;
+pub(crate) const UUID_LEN: usize = 36;
 pub(crate) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
 
 /// Returns whether `bytes` starts with a lowercase UUID that ends at a word boundary.
 pub(crate) fn is_uuid(bytes: &[u8]) -> bool {
-    let Some(uuid) = bytes.first_chunk::<UUID>() else { return false };
-    let is_right = |(at, byte): (usize, &u8)| match UUID_DASHES.contains(&at) {
+    let Some(uuid) = bytes.first_chunk::<UUID_LEN>() else { return false };
+    let is_valid = |(index, byte): (usize, &u8)| match UUID_DASHES.contains(&index) {
         true => *byte == b'-',
         false => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
     };
-    uuid.iter().enumerate().all(is_right) && !bytes.get(UUID).is_some_and(|byte| is_word(*byte))
+    uuid.iter().enumerate().all(is_valid) && !bytes.get(UUID_LEN).is_some_and(|byte| is_word_byte(*byte))
 }

@@ -5,25 +5,30 @@ use crate::Error;
 
 /// The location and width of an integer array within a section.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Planes {
+pub(crate) struct BytePlanes {
     start: usize,
     count: usize,
-    bytes: usize,
+    width: usize,
 }
 
-impl Planes {
+impl BytePlanes {
     /// Locates `count` integers of `width` bytes each at `start` in `section`, and advances `start` past
     /// them.
-    pub(crate) fn take(start: &mut usize, part: &[u8], count: usize, bytes: u8) -> Result<Self, Error> {
-        Self::after(start, part.len(), count, bytes)
+    pub(crate) fn locate(start: &mut usize, section: &[u8], count: usize, width: u8) -> Result<Self, Error> {
+        Self::locate_by_size(start, section.len(), count, width)
     }
 
     /// Like [`BytePlanes::locate`], but needs only the section's size.
-    pub(crate) fn after(start: &mut usize, size: usize, count: usize, bytes: u8) -> Result<Self, Error> {
-        let planes = Self { start: *start, count, bytes: usize::from(bytes) };
-        let end = count.checked_mul(planes.bytes).and_then(|len| start.checked_add(len));
-        let end = end.filter(|end| *end <= size && (1..=8).contains(&bytes));
-        *start = end.ok_or_else(|| Error::corrupt("numbers of a block are malformed"))?;
+    pub(crate) fn locate_by_size(
+        start: &mut usize,
+        size: usize,
+        count: usize,
+        width: u8,
+    ) -> Result<Self, Error> {
+        let planes = Self { start: *start, count, width: usize::from(width) };
+        let end = count.checked_mul(planes.width).and_then(|len| start.checked_add(len));
+        let end = end.filter(|end| *end <= size && (1..=8).contains(&width));
+        *start = end.ok_or_else(|| Error::corrupt("byte planes have an invalid width or length"))?;
         Ok(planes)
     }
 
@@ -33,40 +38,40 @@ impl Planes {
     }
 
     /// Returns whether the integers are one byte wide.
-    pub(crate) fn are_small(self) -> bool {
-        self.bytes == 1
+    pub(crate) fn is_single_byte(self) -> bool {
+        self.width == 1
     }
 
     #[inline]
-    pub(crate) fn get(self, part: &[u8], at: usize) -> u64 {
-        let byte = |plane: usize| u64::from(part[self.start + plane * self.count + at]) << (8 * plane);
-        match self.bytes {
+    pub(crate) fn get(self, section: &[u8], index: usize) -> u64 {
+        let byte = |plane: usize| u64::from(section[self.start + plane * self.count + index]) << (8 * plane);
+        match self.width {
             1 => byte(0),
             2 => byte(0) | byte(1),
-            bytes => (0..bytes).fold(0, |number, plane| number | byte(plane)),
+            width => (0..width).fold(0, |number, plane| number | byte(plane)),
         }
     }
 
     /// Calls `emit` for each integer in order.
-    pub(crate) fn each(self, part: &[u8], mut take: impl FnMut(u64)) {
-        let planes = &part[self.start..self.start + self.count * self.bytes];
-        match self.bytes {
-            1 => planes.iter().for_each(|byte| take(u64::from(*byte))),
+    pub(crate) fn for_each(self, section: &[u8], mut emit: impl FnMut(u64)) {
+        let planes = &section[self.start..self.start + self.count * self.width];
+        match self.width {
+            1 => planes.iter().for_each(|byte| emit(u64::from(*byte))),
             2 => {
                 let (lower, upper) = planes.split_at(self.count);
-                let both = lower.iter().zip(upper);
-                both.for_each(|(lower, upper)| take(u64::from(u16::from_le_bytes([*lower, *upper]))));
+                let pairs = lower.iter().zip(upper);
+                pairs.for_each(|(lower, upper)| emit(u64::from(u16::from_le_bytes([*lower, *upper]))));
             }
-            _ => self.all(part).into_iter().for_each(take),
+            _ => self.to_vec(section).into_iter().for_each(emit),
         }
     }
 
-    pub(crate) fn all(self, part: &[u8]) -> Vec<u64> {
-        let planes = &part[self.start..self.start + self.count * self.bytes];
-        let (first, others) = planes.split_at(self.count);
+    pub(crate) fn to_vec(self, section: &[u8]) -> Vec<u64> {
+        let planes = &section[self.start..self.start + self.count * self.width];
+        let (first, higher_planes) = planes.split_at(self.count);
         let mut numbers: Vec<u64> = first.iter().map(|byte| u64::from(*byte)).collect();
         if self.count > 0 {
-            for (plane, bytes) in others.chunks_exact(self.count).enumerate() {
+            for (plane, bytes) in higher_planes.chunks_exact(self.count).enumerate() {
                 numbers
                     .iter_mut()
                     .zip(bytes)

@@ -4,20 +4,21 @@ use std::ops::Range;
 
 use tricord_model::codec::Reader;
 
-use super::byte_planes::Planes;
+use super::byte_planes::BytePlanes;
 use super::encode::{
-    AFFIXES, CAPITAL_HEX, CONSTANT, DICTIONARY, HEX, MAX_DIGITS, NUMBERS, PARTS, TEXTS, TIMES, UUIDS,
+    AFFIX_FLAG, CONSTANT, DICTIONARY, INTEGERS, LOWER_HEX, MAX_DIGITS, SECTION_COUNT, STRINGS, TIMESTAMPS,
+    UPPER_HEX, UUIDS,
 };
 use super::lazy_frame::LazyFrame;
 use super::timestamps::TimestampFormat;
 use crate::Error;
-use crate::block::integers::unfold;
+use crate::block::integers::zigzag_decode;
 
 /// A set of columns whose sections are decompressed on first access.
 #[derive(Debug)]
-pub(crate) struct Columns<'a> {
-    parts: ColumnSections<'a>,
-    columns: Vec<Column>,
+pub(crate) struct ColumnReader<'a> {
+    sections: ColumnSections<'a>,
+    columns: Vec<ColumnState>,
 }
 
 #[derive(Debug)]
@@ -31,50 +32,50 @@ struct ColumnSections<'a> {
 }
 
 #[derive(Debug)]
-struct Column {
+struct ColumnState {
     count: usize,
     /// Whether the lookup tables for random access have been built.
     is_open: bool,
-    values: Values,
+    values: ColumnValues,
     /// For a dictionary column, the index into `values` of each value.
-    indexes: Option<Indexes>,
+    indexes: Option<DictionaryIndexes>,
 }
 
 #[derive(Debug)]
-struct Indexes {
-    planes: Planes,
-    places: Vec<u16>,
+struct DictionaryIndexes {
+    planes: BytePlanes,
+    entries: Vec<u16>,
 }
 
 /// The values of a plain column, or the entries of a dictionary.
 #[derive(Debug)]
-struct Values {
+struct ColumnValues {
     count: usize,
     /// The prefix and suffix that all values share, as ranges in the `kinds` section.
-    before: Range<usize>,
-    behind: Range<usize>,
-    form: ColumnEncoding,
+    prefix: Range<usize>,
+    suffix: Range<usize>,
+    encoding: ColumnEncoding,
 }
 
 #[derive(Debug)]
 enum ColumnEncoding {
     /// The range of the single value in the `kinds` section.
     Constant(Range<usize>),
-    Texts {
+    Strings {
         text: Range<usize>,
         lens: Range<usize>,
         ends: Vec<u32>,
     },
-    Numbers {
+    Integers {
         width: usize,
-        least: u64,
-        planes: Planes,
+        base: u64,
+        planes: BytePlanes,
     },
     /// Delta encoding. The prefix sums are computed on first access.
-    Differences {
+    Deltas {
         width: usize,
-        least: u64,
-        planes: Planes,
+        base: u64,
+        planes: BytePlanes,
         sums: Vec<u64>,
     },
     Hex {
@@ -85,15 +86,15 @@ enum ColumnEncoding {
     Uuids {
         start: usize,
     },
-    Times {
-        form: TimestampFormat,
-        least: i64,
-        planes: Planes,
+    Timestamps {
+        format: TimestampFormat,
+        base: i64,
+        planes: BytePlanes,
     },
 }
 
 fn corrupt() -> Error {
-    Error::corrupt("a column of a block of logs is malformed")
+    Error::corrupt("column is malformed")
 }
 
 /// The offset of the next column in each section.
@@ -107,272 +108,301 @@ struct SectionOffsets {
 }
 
 /// Returns the next `len` bytes of a section of `size` bytes as a range, and advances `end`.
-fn take(end: &mut usize, size: usize, len: usize) -> Result<Range<usize>, Error> {
+fn take_range(end: &mut usize, size: usize, len: usize) -> Result<Range<usize>, Error> {
     let start = *end;
     *end = start.checked_add(len).filter(|end| *end <= size).ok_or_else(corrupt)?;
     Ok(start..*end)
 }
 
 /// Skips a string in the `kinds` section and returns its range.
-fn text(input: &mut Reader<'_>, kinds: &[u8]) -> Result<Range<usize>, Error> {
+fn read_string_range(input: &mut Reader<'_>, kinds: &[u8]) -> Result<Range<usize>, Error> {
     let len = input.bytes()?.len();
     let end = kinds.len() - input.rest().len();
     Ok(end - len..end)
 }
 
-impl<'a> Columns<'a> {
+impl<'a> ColumnReader<'a> {
     /// Parses the column headers and locates each column in the sections.
-    pub(crate) fn read(parts: [LazyFrame<'a>; PARTS]) -> Result<Self, Error> {
-        let [kinds, indexes, numbers, hex, text, lens] = parts;
-        let parts = ColumnSections { kinds: kinds.take()?, indexes, numbers, hex, text, lens };
-        let (input, mut ends, mut columns) =
-            (&mut Reader::new(&parts.kinds), SectionOffsets::default(), Vec::new());
+    pub(crate) fn read(sections: [LazyFrame<'a>; SECTION_COUNT]) -> Result<Self, Error> {
+        let [kinds, indexes, numbers, hex, text, lens] = sections;
+        let sections = ColumnSections { kinds: kinds.into_content()?, indexes, numbers, hex, text, lens };
+        let (input, mut offsets, mut columns) =
+            (&mut Reader::new(&sections.kinds), SectionOffsets::default(), Vec::new());
         while !input.is_empty() {
-            columns.push(parts.column(input, &mut ends)?);
+            columns.push(sections.read_column(input, &mut offsets)?);
         }
-        let is_whole = ends.indexes == parts.indexes.size()
-            && ends.numbers == parts.numbers.size()
-            && ends.hex == parts.hex.size()
-            && ends.text == parts.text.size()
-            && ends.lens == parts.lens.size();
-        if is_whole { Ok(Self { parts, columns }) } else { Err(corrupt()) }
+        let is_fully_consumed = offsets.indexes == sections.indexes.size()
+            && offsets.numbers == sections.numbers.size()
+            && offsets.hex == sections.hex.size()
+            && offsets.text == sections.text.size()
+            && offsets.lens == sections.lens.size();
+        if is_fully_consumed { Ok(Self { sections, columns }) } else { Err(corrupt()) }
     }
 
     #[inline]
-    fn open(&mut self, column: u32, place: u32) -> Result<(&ColumnSections<'a>, &Values, usize), Error> {
-        let Self { parts, columns } = self;
+    fn resolve(
+        &mut self,
+        column: u32,
+        position: u32,
+    ) -> Result<(&ColumnSections<'a>, &ColumnValues, usize), Error> {
+        let Self { sections, columns } = self;
         let column = columns.get_mut(column as usize).ok_or_else(corrupt)?;
-        let mut place = place as usize;
-        if place >= column.count {
+        let mut position = position as usize;
+        if position >= column.count {
             return Err(corrupt());
         }
         if !column.is_open {
-            column.open(parts)?;
+            column.open(sections)?;
         }
-        if let Some(Indexes { places, .. }) = &column.indexes {
-            place = usize::from(places[place]);
+        if let Some(DictionaryIndexes { entries, .. }) = &column.indexes {
+            position = usize::from(entries[position]);
         }
-        Ok((parts, &column.values, place))
+        Ok((sections, &column.values, position))
     }
 
     /// Appends the value at `position` in a column to `out`. Timestamp columns need the row's `time_ns`.
     #[inline]
-    pub(crate) fn write(
+    pub(crate) fn append_value(
         &mut self,
         column: u32,
-        place: u32,
+        position: u32,
         time_ns: i64,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let (parts, values, place) = self.open(column, place)?;
-        out.extend_from_slice(&parts.kinds[values.before.clone()]);
-        values.write(parts, place, time_ns, out)?;
-        out.extend_from_slice(&parts.kinds[values.behind.clone()]);
+        let (sections, values, position) = self.resolve(column, position)?;
+        out.extend_from_slice(&sections.kinds[values.prefix.clone()]);
+        values.append_value(sections, position, time_ns, out)?;
+        out.extend_from_slice(&sections.kinds[values.suffix.clone()]);
         Ok(())
     }
 
     /// Returns a code for a value if its column has few distinct values. Values with equal codes are equal.
-    pub(crate) fn kind(&mut self, column: u32, place: u32) -> Result<Option<u16>, Error> {
-        let (parts, values, at) = self.open(column, place)?;
-        let is_few = match &values.form {
+    pub(crate) fn value_code(&mut self, column: u32, position: u32) -> Result<Option<u16>, Error> {
+        let (sections, values, index) = self.resolve(column, position)?;
+        let has_few_values = match &values.encoding {
             ColumnEncoding::Constant(_) => return Ok(Some(0)),
-            ColumnEncoding::Numbers { planes, .. } if planes.are_small() => {
-                return Ok(u16::try_from(planes.get(parts.numbers.get()?, at)).ok());
+            ColumnEncoding::Integers { planes, .. } if planes.is_single_byte() => {
+                return Ok(u16::try_from(planes.get(sections.numbers.get()?, index)).ok());
             }
             _ => self.columns.get(column as usize).is_some_and(|column| column.indexes.is_some()),
         };
-        Ok(u16::try_from(at).ok().filter(|_| is_few))
+        Ok(u16::try_from(index).ok().filter(|_| has_few_values))
     }
 
     /// Returns the bytes and strings that a column's values can contain.
-    pub(crate) fn content(&self, column: u32) -> Result<Content<'_>, Error> {
-        let Some(Column { values, .. }) = self.columns.get(column as usize) else {
-            return Ok(Content { other: b"", texts: [b"", b"", b""] });
+    pub(crate) fn content(&self, column: u32) -> Result<ColumnContent<'_>, Error> {
+        let Some(ColumnState { values, .. }) = self.columns.get(column as usize) else {
+            return Ok(ColumnContent { alphabet: b"", strings: [b"", b"", b""] });
         };
-        let parts = &self.parts;
-        let (other, text): (&[u8], &[u8]) = match &values.form {
-            ColumnEncoding::Constant(text) => (b"", &parts.kinds[text.clone()]),
-            ColumnEncoding::Texts { text, .. } => (b"", &parts.text.get()?[text.clone()]),
-            ColumnEncoding::Numbers { .. } | ColumnEncoding::Differences { .. } => (b"0123456789", b""),
+        let sections = &self.sections;
+        let (alphabet, text): (&[u8], &[u8]) = match &values.encoding {
+            ColumnEncoding::Constant(text) => (b"", &sections.kinds[text.clone()]),
+            ColumnEncoding::Strings { text, .. } => (b"", &sections.text.get()?[text.clone()]),
+            ColumnEncoding::Integers { .. } | ColumnEncoding::Deltas { .. } => (b"0123456789", b""),
             ColumnEncoding::Hex { digits, .. } => (&digits[..], b""),
             ColumnEncoding::Uuids { .. } => (b"0123456789abcdef-", b""),
-            ColumnEncoding::Times { .. } => (b"0123456789-+:.,TZ ", b""),
+            ColumnEncoding::Timestamps { .. } => (b"0123456789-+:.,TZ ", b""),
         };
-        let texts = [text, &parts.kinds[values.before.clone()], &parts.kinds[values.behind.clone()]];
-        Ok(Content { other, texts })
+        let strings = [text, &sections.kinds[values.prefix.clone()], &sections.kinds[values.suffix.clone()]];
+        Ok(ColumnContent { alphabet, strings })
     }
 }
 
 /// The possible contents of a column's values.
-pub(crate) struct Content<'a> {
+pub(crate) struct ColumnContent<'a> {
     /// The digits and punctuation that encoded numbers, IDs and timestamps can contain.
-    pub(crate) other: &'a [u8],
+    pub(crate) alphabet: &'a [u8],
     /// The concatenated string values, the common prefix and the common suffix.
-    pub(crate) texts: [&'a [u8]; 3],
+    pub(crate) strings: [&'a [u8]; 3],
 }
 
 impl ColumnSections<'_> {
-    fn column(&self, input: &mut Reader<'_>, ends: &mut SectionOffsets) -> Result<Column, Error> {
+    fn read_column(
+        &self,
+        input: &mut Reader<'_>,
+        offsets: &mut SectionOffsets,
+    ) -> Result<ColumnState, Error> {
         let (count, kind) = (input.u32()? as usize, input.u8()?);
         if kind != DICTIONARY {
-            let values = self.values(kind, count, input, ends)?;
-            return Ok(Column { count, is_open: false, values, indexes: None });
+            let values = self.read_values(kind, count, input, offsets)?;
+            return Ok(ColumnState { count, is_open: false, values, indexes: None });
         }
         let (distinct, kind) = (input.u32()? as usize, input.u8()?);
-        let values = self.values(kind, distinct, input, ends)?;
-        let planes = Planes::after(&mut ends.indexes, self.indexes.size(), count, input.u8()?)?;
-        let indexes = Some(Indexes { planes, places: Vec::new() });
-        Ok(Column { count, is_open: false, values, indexes })
+        let values = self.read_values(kind, distinct, input, offsets)?;
+        let planes =
+            BytePlanes::locate_by_size(&mut offsets.indexes, self.indexes.size(), count, input.u8()?)?;
+        let indexes = Some(DictionaryIndexes { planes, entries: Vec::new() });
+        Ok(ColumnState { count, is_open: false, values, indexes })
     }
 
-    fn values(
+    fn read_values(
         &self,
         kind: u8,
         count: usize,
         input: &mut Reader<'_>,
-        ends: &mut SectionOffsets,
-    ) -> Result<Values, Error> {
-        let (mut before, mut behind) = (0..0, 0..0);
-        if kind & AFFIXES != 0 {
-            (before, behind) = (text(input, &self.kinds)?, text(input, &self.kinds)?);
+        offsets: &mut SectionOffsets,
+    ) -> Result<ColumnValues, Error> {
+        let (mut prefix, mut suffix) = (0..0, 0..0);
+        if kind & AFFIX_FLAG != 0 {
+            (prefix, suffix) =
+                (read_string_range(input, &self.kinds)?, read_string_range(input, &self.kinds)?);
         }
-        let form = match kind & !AFFIXES {
-            CONSTANT => ColumnEncoding::Constant(text(input, &self.kinds)?),
-            TEXTS => {
+        let encoding = match kind & !AFFIX_FLAG {
+            CONSTANT => ColumnEncoding::Constant(read_string_range(input, &self.kinds)?),
+            STRINGS => {
                 let (text, lens) = (input.u32()? as usize, input.u32()? as usize);
-                ColumnEncoding::Texts {
-                    text: take(&mut ends.text, self.text.size(), text)?,
-                    lens: take(&mut ends.lens, self.lens.size(), lens)?,
+                ColumnEncoding::Strings {
+                    text: take_range(&mut offsets.text, self.text.size(), text)?,
+                    lens: take_range(&mut offsets.lens, self.lens.size(), lens)?,
                     ends: Vec::new(),
                 }
             }
-            NUMBERS => {
-                let (width, is_difference, least) = (usize::from(input.u8()?), input.u8()?, input.u64()?);
-                let planes = Planes::after(&mut ends.numbers, self.numbers.size(), count, input.u8()?)?;
-                match is_difference {
+            INTEGERS => {
+                let (width, is_delta, base) = (usize::from(input.u8()?), input.u8()?, input.u64()?);
+                let planes = BytePlanes::locate_by_size(
+                    &mut offsets.numbers,
+                    self.numbers.size(),
+                    count,
+                    input.u8()?,
+                )?;
+                match is_delta {
                     _ if width > MAX_DIGITS => return Err(corrupt()),
-                    0 => ColumnEncoding::Numbers { width, least, planes },
-                    1 => ColumnEncoding::Differences { width, least, planes, sums: Vec::new() },
+                    0 => ColumnEncoding::Integers { width, base, planes },
+                    1 => ColumnEncoding::Deltas { width, base, planes, sums: Vec::new() },
                     _ => return Err(corrupt()),
                 }
             }
-            digits @ (HEX | CAPITAL_HEX) => {
+            digits @ (LOWER_HEX | UPPER_HEX) => {
                 let len = input.u32()? as usize;
-                let all = take(&mut ends.hex, self.hex.size(), count.checked_mul(len).ok_or_else(corrupt)?)?;
+                let range = take_range(
+                    &mut offsets.hex,
+                    self.hex.size(),
+                    count.checked_mul(len).ok_or_else(corrupt)?,
+                )?;
                 ColumnEncoding::Hex {
-                    start: all.start,
+                    start: range.start,
                     len,
-                    digits: if digits == HEX { SMALL } else { CAPITAL },
+                    digits: if digits == LOWER_HEX { LOWER_HEX_DIGITS } else { UPPER_HEX_DIGITS },
                 }
             }
             UUIDS => {
-                let all = take(&mut ends.hex, self.hex.size(), count.checked_mul(16).ok_or_else(corrupt)?)?;
-                ColumnEncoding::Uuids { start: all.start }
+                let range = take_range(
+                    &mut offsets.hex,
+                    self.hex.size(),
+                    count.checked_mul(16).ok_or_else(corrupt)?,
+                )?;
+                ColumnEncoding::Uuids { start: range.start }
             }
-            TIMES => {
-                let (middle, point, digits) = (input.u8()?, input.u8()?, input.u8()?);
-                let form = TimestampFormat::new(middle, point, digits, input.str()?).ok_or_else(corrupt)?;
-                let least = input.i64()?;
-                let planes = Planes::after(&mut ends.numbers, self.numbers.size(), count, input.u8()?)?;
-                ColumnEncoding::Times { form, least, planes }
+            TIMESTAMPS => {
+                let (separator, decimal_mark, digits) = (input.u8()?, input.u8()?, input.u8()?);
+                let format = TimestampFormat::new(separator, decimal_mark, digits, input.str()?)
+                    .ok_or_else(corrupt)?;
+                let base = input.i64()?;
+                let planes = BytePlanes::locate_by_size(
+                    &mut offsets.numbers,
+                    self.numbers.size(),
+                    count,
+                    input.u8()?,
+                )?;
+                ColumnEncoding::Timestamps { format, base, planes }
             }
             _ => return Err(corrupt()),
         };
-        Ok(Values { count, before, behind, form })
+        Ok(ColumnValues { count, prefix, suffix, encoding })
     }
 }
 
 /// Decodes dictionary indexes. A stored index counts back from the entries seen so far, and 0 means the next
 /// new entry.
-fn look_up(planes: Planes, part: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
-    let (mut known, mut is_right, mut places) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
-    places.reserve_exact(planes.count());
-    planes.each(part, |back| {
-        known += usize::from(back == 0);
-        let place = known.wrapping_sub(back.max(1) as usize);
-        is_right &= place < distinct;
-        places.push(place as u16);
+fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
+    let (mut seen, mut is_valid, mut entries) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
+    entries.reserve_exact(planes.count());
+    planes.for_each(section, |distance| {
+        seen += usize::from(distance == 0);
+        let position = seen.wrapping_sub(distance.max(1) as usize);
+        is_valid &= position < distinct;
+        entries.push(position as u16);
     });
-    if is_right { Ok(places) } else { Err(corrupt()) }
+    if is_valid { Ok(entries) } else { Err(corrupt()) }
 }
 
-impl Column {
+impl ColumnState {
     #[cold]
-    fn open(&mut self, parts: &ColumnSections<'_>) -> Result<(), Error> {
-        self.values.open(parts)?;
-        if let Some(Indexes { planes, places }) = &mut self.indexes {
-            *places = look_up(*planes, parts.indexes.get()?, self.values.count)?;
+    fn open(&mut self, sections: &ColumnSections<'_>) -> Result<(), Error> {
+        self.values.open(sections)?;
+        if let Some(DictionaryIndexes { planes, entries }) = &mut self.indexes {
+            *entries = decode_dictionary_indexes(*planes, sections.indexes.get()?, self.values.count)?;
         }
         self.is_open = true;
         Ok(())
     }
 }
 
-impl Values {
+impl ColumnValues {
     /// Builds the string offsets or prefix sums that random access needs.
-    fn open(&mut self, parts: &ColumnSections<'_>) -> Result<(), Error> {
-        match &mut self.form {
-            ColumnEncoding::Texts { text, lens, ends } => {
-                let (input, mut end, mut found) =
-                    (&mut Reader::new(&parts.lens.get()?[lens.clone()]), 0, Vec::new());
+    fn open(&mut self, sections: &ColumnSections<'_>) -> Result<(), Error> {
+        match &mut self.encoding {
+            ColumnEncoding::Strings { text, lens, ends } => {
+                let (input, mut end, mut offsets) =
+                    (&mut Reader::new(&sections.lens.get()?[lens.clone()]), 0, Vec::new());
                 while !input.is_empty() {
                     end += u64::from(input.u32()?);
-                    found.push(u32::try_from(end).map_err(|_| corrupt())?);
+                    offsets.push(u32::try_from(end).map_err(|_| corrupt())?);
                 }
-                if end != text.len() as u64 || found.len() != self.count {
+                if end != text.len() as u64 || offsets.len() != self.count {
                     return Err(corrupt());
                 }
-                *ends = found;
+                *ends = offsets;
             }
-            ColumnEncoding::Differences { least, planes, sums, .. } => {
-                let mut number = *least;
+            ColumnEncoding::Deltas { base, planes, sums, .. } => {
+                let mut number = *base;
                 let add = |difference| {
-                    number = number.wrapping_add(unfold(difference) as u64);
+                    number = number.wrapping_add(zigzag_decode(difference) as u64);
                     number
                 };
-                *sums = planes.all(parts.numbers.get()?).into_iter().map(add).collect();
+                *sums = planes.to_vec(sections.numbers.get()?).into_iter().map(add).collect();
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn write(
+    fn append_value(
         &self,
-        parts: &ColumnSections<'_>,
-        place: usize,
+        sections: &ColumnSections<'_>,
+        position: usize,
         time_ns: i64,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        match &self.form {
-            ColumnEncoding::Constant(text) => out.extend_from_slice(&parts.kinds[text.clone()]),
-            ColumnEncoding::Texts { text, ends, .. } => {
-                let (from, to) = span(ends, place);
-                out.extend_from_slice(&parts.text.get()?[text.start + from..text.start + to]);
+        match &self.encoding {
+            ColumnEncoding::Constant(text) => out.extend_from_slice(&sections.kinds[text.clone()]),
+            ColumnEncoding::Strings { text, ends, .. } => {
+                let (from, to) = string_bounds(ends, position);
+                out.extend_from_slice(&sections.text.get()?[text.start + from..text.start + to]);
             }
-            ColumnEncoding::Numbers { width, least, planes } => {
-                push_decimal(least.wrapping_add(planes.get(parts.numbers.get()?, place)), *width, out);
+            ColumnEncoding::Integers { width, base, planes } => {
+                push_decimal(base.wrapping_add(planes.get(sections.numbers.get()?, position)), *width, out);
             }
-            ColumnEncoding::Differences { width, sums, .. } => {
-                push_decimal(sums[place], *width, out);
+            ColumnEncoding::Deltas { width, sums, .. } => {
+                push_decimal(sums[position], *width, out);
             }
             ColumnEncoding::Hex { start, len, digits } => {
-                let bytes = &parts.hex.get()?[start + place * len..start + (place + 1) * len];
+                let bytes = &sections.hex.get()?[start + position * len..start + (position + 1) * len];
                 bytes.iter().for_each(|byte| push_hex(*byte, digits, out));
             }
             ColumnEncoding::Uuids { start } => {
-                let bytes = &parts.hex.get()?[start + place * 16..start + (place + 1) * 16];
-                for (at, byte) in bytes.iter().enumerate() {
-                    if matches!(at, 4 | 6 | 8 | 10) {
+                let bytes = &sections.hex.get()?[start + position * 16..start + (position + 1) * 16];
+                for (index, byte) in bytes.iter().enumerate() {
+                    if matches!(index, 4 | 6 | 8 | 10) {
                         out.push(b'-');
                     }
-                    push_hex(*byte, SMALL, out);
+                    push_hex(*byte, LOWER_HEX_DIGITS, out);
                 }
             }
-            ColumnEncoding::Times { form, least, planes } => {
-                let steps = time_ns.div_euclid(form.step()).wrapping_add(*least);
-                let steps = steps.wrapping_add(planes.get(parts.numbers.get()?, place) as i64);
-                form.write(steps, out).ok_or_else(corrupt)?;
+            ColumnEncoding::Timestamps { format, base, planes } => {
+                let steps = time_ns.div_euclid(format.resolution_ns()).wrapping_add(*base);
+                let steps = steps.wrapping_add(planes.get(sections.numbers.get()?, position) as i64);
+                format.write(steps, out).ok_or_else(corrupt)?;
             }
         }
         Ok(())
@@ -380,12 +410,12 @@ impl Values {
 }
 
 /// Returns the start and end offset of a string within its column.
-fn span(ends: &[u32], place: usize) -> (usize, usize) {
-    (place.checked_sub(1).map_or(0, |before| ends[before] as usize), ends[place] as usize)
+fn string_bounds(ends: &[u32], position: usize) -> (usize, usize) {
+    (position.checked_sub(1).map_or(0, |previous| ends[previous] as usize), ends[position] as usize)
 }
 
-const SMALL: &[u8; 16] = b"0123456789abcdef";
-const CAPITAL: &[u8; 16] = b"0123456789ABCDEF";
+const LOWER_HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+const UPPER_HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
 #[inline]
 fn push_hex(byte: u8, digits: &[u8; 16], out: &mut Vec<u8>) {
@@ -394,13 +424,13 @@ fn push_hex(byte: u8, digits: &[u8; 16], out: &mut Vec<u8>) {
 
 /// Appends a decimal number, zero-padded to `width`.
 fn push_decimal(mut number: u64, width: usize, out: &mut Vec<u8>) {
-    let (mut digits, mut at) = ([b'0'; 20], 20);
+    let (mut digits, mut index) = ([b'0'; 20], 20);
     while number > 0 {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
+        index -= 1;
+        digits[index] = b'0' + (number % 10) as u8;
         number /= 10;
     }
-    out.extend_from_slice(&digits[at.min(20 - width.clamp(1, 20))..]);
+    out.extend_from_slice(&digits[index.min(20 - width.clamp(1, 20))..]);
 }
 
 #[cfg(test)]

@@ -27,33 +27,33 @@
 
 use std::collections::HashMap;
 
-use super::ascii::{UUID, is_uuid};
+use super::ascii::{UUID_LEN, is_uuid};
 use super::frame_builder::{FrameBuilder, byte_width};
 use super::timestamps::TimestampFormat;
-use crate::block::integers::fold;
+use crate::block::integers::zigzag_encode;
 
 pub(super) const CONSTANT: u8 = 0;
-pub(super) const TEXTS: u8 = 1;
-pub(super) const NUMBERS: u8 = 2;
-pub(super) const HEX: u8 = 3;
-pub(super) const CAPITAL_HEX: u8 = 4;
+pub(super) const STRINGS: u8 = 1;
+pub(super) const INTEGERS: u8 = 2;
+pub(super) const LOWER_HEX: u8 = 3;
+pub(super) const UPPER_HEX: u8 = 4;
 pub(super) const DICTIONARY: u8 = 5;
 pub(super) const UUIDS: u8 = 6;
-pub(super) const TIMES: u8 = 7;
-pub(super) const AFFIXES: u8 = 0x80;
+pub(super) const TIMESTAMPS: u8 = 7;
+pub(super) const AFFIX_FLAG: u8 = 0x80;
 
 /// The number of sections in a [`ColumnEncoder`].
-pub(crate) const PARTS: usize = 6;
+pub(crate) const SECTION_COUNT: usize = 6;
 /// Decimal digits of `u64::MAX`.
 pub(super) const MAX_DIGITS: usize = 20;
 /// A dictionary with more entries usually needs two bytes per index.
-const SMALL: usize = 256;
+const SMALL_DICTIONARY_LEN: usize = 256;
 /// Minimum number of values to examine before abandoning dictionary encoding.
-const MIN_SEEN: usize = 1024;
+const MIN_DICTIONARY_SAMPLE: usize = 1024;
 
 /// Encoder for a set of columns.
 #[derive(Default)]
-pub(crate) struct Sink {
+pub(crate) struct ColumnEncoder {
     kinds: FrameBuilder,
     indexes: FrameBuilder,
     numbers: FrameBuilder,
@@ -62,8 +62,8 @@ pub(crate) struct Sink {
     lens: FrameBuilder,
 }
 
-impl Sink {
-    pub(crate) fn parts(&self) -> [&FrameBuilder; PARTS] {
+impl ColumnEncoder {
+    pub(crate) fn sections(&self) -> [&FrameBuilder; SECTION_COUNT] {
         [&self.kinds, &self.indexes, &self.numbers, &self.hex, &self.text, &self.lens]
     }
 
@@ -76,18 +76,18 @@ impl Sink {
             self.kinds.writer().str(first);
             return Some(vec![first]);
         }
-        let numbers = Numbers::of(values, 0, 0);
+        let numbers = IntegerColumn::parse(values, 0, 0);
         if numbers.as_ref().is_none_or(|numbers| numbers.bytes > 1)
-            && let Some((texts, indexes)) = dictionary(values)
-            && (texts.len() <= SMALL || !are_short_numbers(&texts))
+            && let Some((entries, indexes)) = build_dictionary(values)
+            && (entries.len() <= SMALL_DICTIONARY_LEN || !fit_in_two_bytes(&entries))
         {
             self.kinds.bytes.push(DICTIONARY);
-            self.kinds.writer().u64(texts.len() as u64);
-            self.push_plain(&texts, None);
+            self.kinds.writer().u64(entries.len() as u64);
+            self.push_plain(&entries, None);
             let bytes = byte_width(&indexes);
             self.kinds.bytes.push(bytes);
-            self.indexes.planes(&indexes, bytes);
-            return Some(texts);
+            self.indexes.push_planes(&indexes, bytes);
+            return Some(entries);
         }
         self.push_plain(values, numbers);
         None
@@ -95,34 +95,34 @@ impl Sink {
 
     /// Appends a column of timestamp strings as offsets from the row times. Returns `false` if they have no
     /// common format.
-    pub(crate) fn push_times(&mut self, values: &[&str], times: &[i64]) -> bool {
-        let Some(form) = TimestampFormat::common(values) else { return false };
+    pub(crate) fn push_timestamps(&mut self, values: &[&str], times: &[i64]) -> bool {
+        let Some(format) = TimestampFormat::detect_common(values) else { return false };
         let difference = |(value, time): (&&str, &i64)| {
-            form.read(value).map(|steps| steps.wrapping_sub(time.div_euclid(form.step())))
+            format.parse(value).map(|steps| steps.wrapping_sub(time.div_euclid(format.resolution_ns())))
         };
         let Some(differences) = values.iter().zip(times).map(difference).collect::<Option<Vec<i64>>>() else {
             return false;
         };
-        let least = differences.iter().copied().min().unwrap_or(0);
-        let numbers: Vec<u64> = differences.iter().map(|steps| steps.wrapping_sub(least) as u64).collect();
-        let to = &mut self.kinds.writer();
-        to.u64(values.len() as u64);
-        to.raw(&[TIMES, form.middle, form.point, form.digits]);
-        to.bytes(form.zone());
-        to.i64(least);
-        to.u8(byte_width(&numbers));
-        self.numbers.planes(&numbers, byte_width(&numbers));
+        let base = differences.iter().copied().min().unwrap_or(0);
+        let numbers: Vec<u64> = differences.iter().map(|steps| steps.wrapping_sub(base) as u64).collect();
+        let writer = &mut self.kinds.writer();
+        writer.u64(values.len() as u64);
+        writer.raw(&[TIMESTAMPS, format.separator, format.decimal_mark, format.digits]);
+        writer.bytes(format.zone());
+        writer.i64(base);
+        writer.u8(byte_width(&numbers));
+        self.numbers.push_planes(&numbers, byte_width(&numbers));
         true
     }
 
-    fn push_plain(&mut self, values: &[&str], numbers: Option<Numbers>) {
-        if let Some(numbers) = numbers.or_else(|| Numbers::of(values, 0, 0)) {
+    fn push_plain(&mut self, values: &[&str], numbers: Option<IntegerColumn>) {
+        if let Some(numbers) = numbers.or_else(|| IntegerColumn::parse(values, 0, 0)) {
             return self.push_numbers(&numbers, None);
         }
         if let Some(kind) = hex_kind(values, 0, 0) {
             return self.push_hex(values, kind, None);
         }
-        if values.iter().all(|value| value.len() == UUID && is_uuid(value.as_bytes())) {
+        if values.iter().all(|value| value.len() == UUID_LEN && is_uuid(value.as_bytes())) {
             self.kinds.bytes.push(UUIDS);
             for value in values {
                 let digits: Vec<u8> = value.bytes().filter(|byte| *byte != b'-').collect();
@@ -132,15 +132,15 @@ impl Sink {
             }
             return;
         }
-        let (before, behind) = affixes(values);
-        if before + behind > 0 {
-            let (first, cut) = (values[0], values[0].len() - behind);
-            let around = Some((&first[..before], &first[cut..]));
-            if let Some(numbers) = Numbers::of(values, before, behind) {
-                return self.push_numbers(&numbers, around);
+        let (prefix_len, suffix_len) = affix_lengths(values);
+        if prefix_len + suffix_len > 0 {
+            let (first, suffix_start) = (values[0], values[0].len() - suffix_len);
+            let affixes = Some((&first[..prefix_len], &first[suffix_start..]));
+            if let Some(numbers) = IntegerColumn::parse(values, prefix_len, suffix_len) {
+                return self.push_numbers(&numbers, affixes);
             }
-            if let Some(kind) = hex_kind(values, before, behind) {
-                return self.push_hex(values, kind, around);
+            if let Some(kind) = hex_kind(values, prefix_len, suffix_len) {
+                return self.push_hex(values, kind, affixes);
             }
         }
         let (text, lens) = (self.text.bytes.len(), self.lens.bytes.len());
@@ -148,37 +148,38 @@ impl Sink {
             self.lens.writer().u64(value.len() as u64);
             self.text.bytes.extend_from_slice(value.as_bytes());
         }
-        self.kinds.bytes.push(TEXTS);
-        let to = &mut self.kinds.writer();
-        to.u64((self.text.bytes.len() - text) as u64);
-        to.u64((self.lens.bytes.len() - lens) as u64);
+        self.kinds.bytes.push(STRINGS);
+        let writer = &mut self.kinds.writer();
+        writer.u64((self.text.bytes.len() - text) as u64);
+        writer.u64((self.lens.bytes.len() - lens) as u64);
     }
 
-    fn push_kind(&mut self, kind: u8, around: Option<(&str, &str)>) {
-        let to = &mut self.kinds.writer();
-        to.u8(if around.is_some() { kind | AFFIXES } else { kind });
-        if let Some((before, behind)) = around {
-            to.str(before);
-            to.str(behind);
+    fn push_kind(&mut self, kind: u8, affixes: Option<(&str, &str)>) {
+        let writer = &mut self.kinds.writer();
+        writer.u8(if affixes.is_some() { kind | AFFIX_FLAG } else { kind });
+        if let Some((prefix, suffix)) = affixes {
+            writer.str(prefix);
+            writer.str(suffix);
         }
     }
 
-    fn push_numbers(&mut self, numbers: &Numbers, around: Option<(&str, &str)>) {
-        self.push_kind(NUMBERS, around);
-        let to = &mut self.kinds.writer();
-        to.u8(numbers.width);
-        to.u8(u8::from(numbers.is_difference));
-        to.u64(numbers.least);
-        to.u8(numbers.bytes);
-        self.numbers.planes(&numbers.numbers, numbers.bytes);
+    fn push_numbers(&mut self, numbers: &IntegerColumn, affixes: Option<(&str, &str)>) {
+        self.push_kind(INTEGERS, affixes);
+        let writer = &mut self.kinds.writer();
+        writer.u8(numbers.padded_width);
+        writer.u8(u8::from(numbers.is_delta));
+        writer.u64(numbers.base);
+        writer.u8(numbers.bytes);
+        self.numbers.push_planes(&numbers.numbers, numbers.bytes);
     }
 
-    fn push_hex(&mut self, values: &[&str], kind: u8, around: Option<(&str, &str)>) {
-        let (before, behind) = around.map_or((0, 0), |(before, behind)| (before.len(), behind.len()));
-        self.push_kind(kind, around);
-        self.kinds.writer().u64((values[0].len() - before - behind) as u64 / 2);
+    fn push_hex(&mut self, values: &[&str], kind: u8, affixes: Option<(&str, &str)>) {
+        let (prefix_len, suffix_len) =
+            affixes.map_or((0, 0), |(prefix, suffix)| (prefix.len(), suffix.len()));
+        self.push_kind(kind, affixes);
+        self.kinds.writer().u64((values[0].len() - prefix_len - suffix_len) as u64 / 2);
         for value in values {
-            let digits = &value.as_bytes()[before..value.len() - behind];
+            let digits = &value.as_bytes()[prefix_len..value.len() - suffix_len];
             self.hex.bytes.extend(digits.chunks_exact(2).map(|pair| nibble(pair[0]) << 4 | nibble(pair[1])));
         }
     }
@@ -186,49 +187,52 @@ impl Sink {
 
 /// Returns the distinct values in order of first use and the encoded index of each value, or `None` if there
 /// are too many.
-fn dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
+fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
     // Most dictionaries are small.
-    let mut places: HashMap<&str, u64, foldhash::fast::RandomState> =
-        HashMap::with_capacity_and_hasher(SMALL.min(values.len()), foldhash::fast::RandomState::default());
-    let (mut texts, mut indexes) = (Vec::new(), Vec::with_capacity(values.len()));
-    for (at, value) in values.iter().enumerate() {
-        let known = texts.len();
-        let place = *places.entry(value).or_insert_with(|| {
-            texts.push(*value);
-            texts.len() as u64 - 1
+    let mut entry_ids: HashMap<&str, u64, foldhash::fast::RandomState> = HashMap::with_capacity_and_hasher(
+        SMALL_DICTIONARY_LEN.min(values.len()),
+        foldhash::fast::RandomState::default(),
+    );
+    let (mut entries, mut indexes) = (Vec::new(), Vec::with_capacity(values.len()));
+    for (index, value) in values.iter().enumerate() {
+        let entry_count = entries.len();
+        let entry_id = *entry_ids.entry(value).or_insert_with(|| {
+            entries.push(*value);
+            entries.len() as u64 - 1
         });
         // IDs tend to repeat soon, so most distances are small.
-        indexes.push(if texts.len() > known { 0 } else { known as u64 - place });
-        if texts.len() > MIN_SEEN + at / 2 {
+        indexes.push(if entries.len() > entry_count { 0 } else { entry_count as u64 - entry_id });
+        if entries.len() > MIN_DICTIONARY_SAMPLE + index / 2 {
             return None;
         }
     }
-    (texts.len() * 2 <= values.len() && texts.len() <= SMALL * SMALL).then_some((texts, indexes))
+    (entries.len() * 2 <= values.len() && entries.len() <= SMALL_DICTIONARY_LEN * SMALL_DICTIONARY_LEN)
+        .then_some((entries, indexes))
 }
 
 /// Returns whether all values are integers that fit in two bytes without a dictionary.
-fn are_short_numbers(texts: &[&str]) -> bool {
-    let (before, behind) = affixes(texts);
-    Numbers::of(texts, before, behind).is_some_and(|numbers| numbers.bytes <= 2)
+fn fit_in_two_bytes(entries: &[&str]) -> bool {
+    let (prefix_len, suffix_len) = affix_lengths(entries);
+    IntegerColumn::parse(entries, prefix_len, suffix_len).is_some_and(|numbers| numbers.bytes <= 2)
 }
 
 /// A column of decimal integers, ready to be written.
-struct Numbers {
-    width: u8,
-    is_difference: bool,
-    least: u64,
+struct IntegerColumn {
+    padded_width: u8,
+    is_delta: bool,
+    base: u64,
     bytes: u8,
     numbers: Vec<u64>,
 }
 
-impl Numbers {
+impl IntegerColumn {
     /// Returns `None` unless all values, without prefix and suffix, are decimal integers with consistent
     /// padding.
-    fn of(values: &[&str], before: usize, behind: usize) -> Option<Self> {
-        let first = values[0].len() - before - behind;
-        let (mut numbers, mut is_padded, mut is_even) = (Vec::new(), false, true);
+    fn parse(values: &[&str], prefix_len: usize, suffix_len: usize) -> Option<Self> {
+        let first_len = values[0].len() - prefix_len - suffix_len;
+        let (mut numbers, mut is_padded, mut has_equal_lengths) = (Vec::new(), false, true);
         for value in values {
-            let digits = &value.as_bytes()[before..value.len() - behind];
+            let digits = &value.as_bytes()[prefix_len..value.len() - suffix_len];
             if digits.is_empty() || digits.len() > MAX_DIGITS || !digits.iter().all(u8::is_ascii_digit) {
                 return None;
             }
@@ -236,8 +240,8 @@ impl Numbers {
                 numbers.reserve(values.len());
             }
             is_padded |= digits[0] == b'0' && digits.len() > 1;
-            is_even &= digits.len() == first;
-            if is_padded && !is_even {
+            has_equal_lengths &= digits.len() == first_len;
+            if is_padded && !has_equal_lengths {
                 return None;
             }
             let number = digits
@@ -245,80 +249,80 @@ impl Numbers {
                 .try_fold(0u64, |number, digit| number.checked_mul(10)?.checked_add(u64::from(digit - b'0')));
             numbers.push(number?);
         }
-        let width = if is_padded { first as u8 } else { 0 };
-        Some(Self::smaller(width, numbers))
+        let padded_width = if is_padded { first_len as u8 } else { 0 };
+        Some(Self::with_smallest_encoding(padded_width, numbers))
     }
 
     /// Chooses the smaller of offset encoding and delta encoding.
-    fn smaller(width: u8, numbers: Vec<u64>) -> Self {
+    fn with_smallest_encoding(padded_width: u8, numbers: Vec<u64>) -> Self {
         let mut previous = numbers[0];
         let differences: Vec<u64> = numbers
             .iter()
             .map(|number| {
-                let difference = fold(number.wrapping_sub(previous) as i64);
+                let difference = zigzag_encode(number.wrapping_sub(previous) as i64);
                 previous = *number;
                 difference
             })
             .collect();
-        let least = numbers.iter().copied().min().unwrap_or(0);
+        let base = numbers.iter().copied().min().unwrap_or(0);
         let bits = |numbers: &mut dyn Iterator<Item = u64>| -> u32 {
             numbers.map(|number| 64 - number.leading_zeros()).sum()
         };
-        let is_difference =
-            bits(&mut differences.iter().copied()) < bits(&mut numbers.iter().map(|number| number - least));
-        let (least, numbers) = if is_difference {
+        let is_delta =
+            bits(&mut differences.iter().copied()) < bits(&mut numbers.iter().map(|number| number - base));
+        let (base, numbers) = if is_delta {
             (numbers[0], differences)
         } else {
-            (least, numbers.iter().map(|number| number - least).collect())
+            (base, numbers.iter().map(|number| number - base).collect())
         };
         let bytes = byte_width(&numbers);
-        Self { width, is_difference, least, bytes, numbers }
+        Self { padded_width, is_delta, base, bytes, numbers }
     }
 }
 
 /// Returns the hex encoding if all values, without prefix and suffix, have the same even number of hex
 /// digits.
-fn hex_kind(values: &[&str], before: usize, behind: usize) -> Option<u8> {
+fn hex_kind(values: &[&str], prefix_len: usize, suffix_len: usize) -> Option<u8> {
     let len = values[0].len();
-    if len < before + behind + 8
-        || (len - before - behind) % 2 == 1
+    if len < prefix_len + suffix_len + 8
+        || (len - prefix_len - suffix_len) % 2 == 1
         || values.iter().any(|value| value.len() != len)
     {
         return None;
     }
-    let all = |is_digit: fn(&u8) -> bool| {
-        values.iter().all(|value| value.as_bytes()[before..len - behind].iter().all(is_digit))
+    let all_digits = |is_digit: fn(&u8) -> bool| {
+        values.iter().all(|value| value.as_bytes()[prefix_len..len - suffix_len].iter().all(is_digit))
     };
-    if all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-        return Some(HEX);
+    if all_digits(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+        return Some(LOWER_HEX);
     }
-    all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F')).then_some(CAPITAL_HEX)
+    all_digits(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F')).then_some(UPPER_HEX)
 }
 
 /// Returns the lengths of the common prefix and suffix, excluding digits next to the varying part.
-fn affixes(values: &[&str]) -> (usize, usize) {
+fn affix_lengths(values: &[&str]) -> (usize, usize) {
     let first = values[0].as_bytes();
-    let (mut before, mut behind) = (first.len(), first.len());
+    let (mut prefix_len, mut suffix_len) = (first.len(), first.len());
     for value in values {
         let value = value.as_bytes();
-        before = first[..before].iter().zip(value).take_while(|(a, b)| a == b).count();
-        behind = first[first.len() - behind..]
+        prefix_len = first[..prefix_len].iter().zip(value).take_while(|(a, b)| a == b).count();
+        suffix_len = first[first.len() - suffix_len..]
             .iter()
             .rev()
             .zip(value.iter().rev())
             .take_while(|(a, b)| a == b)
             .count();
-        if before + behind == 0 {
+        if prefix_len + suffix_len == 0 {
             return (0, 0);
         }
     }
-    let is_other = |byte: &u8| byte.is_ascii() && !byte.is_ascii_digit();
+    let is_boundary = |byte: &u8| byte.is_ascii() && !byte.is_ascii_digit();
     // End an affix where a number can start, and never inside a UTF-8 character.
-    let before = first[..before].iter().rposition(is_other).map_or(0, |at| at + 1);
-    let behind = &first[first.len() - behind..];
-    let behind = behind.iter().position(is_other).map_or(0, |at| behind.len() - at);
-    let least = values.iter().map(|value| value.len()).min().unwrap_or(0);
-    if before + behind < least { (before, behind) } else { (0, 0) }
+    let prefix_len = first[..prefix_len].iter().rposition(is_boundary).map_or(0, |index| index + 1);
+    let suffix_len = &first[first.len() - suffix_len..];
+    let suffix_len = suffix_len.iter().position(is_boundary).map_or(0, |index| suffix_len.len() - index);
+    let min_len = values.iter().map(|value| value.len()).min().unwrap_or(0);
+    if prefix_len + suffix_len < min_len { (prefix_len, suffix_len) } else { (0, 0) }
 }
 
 fn nibble(digit: u8) -> u8 {

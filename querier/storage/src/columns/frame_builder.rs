@@ -4,16 +4,16 @@
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
 
-use super::LEVEL;
+use super::ZSTD_LEVEL;
 
 /// Fewer integers than this do not justify a separate entropy table.
-const MIN_CUT: usize = 1024;
+const MIN_SPLIT_LEN: usize = 1024;
 
 /// The uncompressed content of one frame.
 #[derive(Default)]
 pub(crate) struct FrameBuilder {
     pub(crate) bytes: Vec<u8>,
-    cuts: Vec<usize>,
+    split_offsets: Vec<usize>,
 }
 
 impl FrameBuilder {
@@ -22,18 +22,18 @@ impl FrameBuilder {
     }
 
     /// Appends the low `width` bytes of each number as byte planes, least significant first.
-    pub(crate) fn planes(&mut self, numbers: &[u64], bytes: u8) {
-        for plane in 0..bytes {
-            self.cut(numbers.len());
+    pub(crate) fn push_planes(&mut self, numbers: &[u64], width: u8) {
+        for plane in 0..width {
+            self.mark_split(numbers.len());
             self.bytes.extend(numbers.iter().map(|number| (number >> (8 * plane)) as u8));
-            self.cut(numbers.len());
+            self.mark_split(numbers.len());
         }
     }
 
-    fn cut(&mut self, len: usize) {
-        let at = self.bytes.len();
-        if len >= MIN_CUT && at > 0 && self.cuts.last() != Some(&at) {
-            self.cuts.push(at);
+    fn mark_split(&mut self, len: usize) {
+        let offset = self.bytes.len();
+        if len >= MIN_SPLIT_LEN && offset > 0 && self.split_offsets.last() != Some(&offset) {
+            self.split_offsets.push(offset);
         }
     }
 
@@ -42,17 +42,18 @@ impl FrameBuilder {
         self.writer().u64(other.bytes.len() as u64);
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
-        self.cuts.extend(other.cuts.iter().map(|cut| start + cut));
+        self.split_offsets.extend(other.split_offsets.iter().map(|offset| start + offset));
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let cuts = self.cuts.strip_suffix(&[self.bytes.len()]).unwrap_or(&self.cuts);
-        frame::write_cut(LEVEL, &self.bytes, cuts, out);
+        let split_offsets =
+            self.split_offsets.strip_suffix(&[self.bytes.len()]).unwrap_or(&self.split_offsets);
+        frame::write_sections(ZSTD_LEVEL, &self.bytes, split_offsets, out);
     }
 }
 
 /// Returns the number of bytes that the largest number needs, at least one.
 pub(crate) fn byte_width(numbers: &[u64]) -> u8 {
-    let all = numbers.iter().fold(0, |all, number| all | number);
-    (64 - all.leading_zeros()).div_ceil(8).max(1) as u8
+    let combined = numbers.iter().fold(0, |combined, number| combined | number);
+    (64 - combined.leading_zeros()).div_ceil(8).max(1) as u8
 }

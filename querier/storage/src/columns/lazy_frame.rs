@@ -3,33 +3,34 @@
 use std::cell::OnceCell;
 
 use tricord_model::codec::Reader;
-use tricord_model::logs::frame::Frame;
+use tricord_model::logs::frame::EncodedFrame;
 
-use super::encode::PARTS;
+use super::encode::SECTION_COUNT;
 use crate::Error;
 
 /// A column section. Its size is known without decompressing it.
 #[derive(Debug)]
 pub(crate) struct LazyFrame<'a> {
-    frame: Option<Frame<'a>>,
+    frame: Option<EncodedFrame<'a>>,
     size: usize,
     content: OnceCell<Vec<u8>>,
 }
 
 impl<'a> LazyFrame<'a> {
     /// Wraps content that is already decompressed.
-    pub(crate) fn plain(content: Vec<u8>) -> Self {
+    pub(crate) fn from_decompressed(content: Vec<u8>) -> Self {
         Self { frame: None, size: content.len(), content: OnceCell::from(content) }
     }
 
     /// Reads the consecutive frames that hold the sections of a `ColumnEncoder`.
-    pub(crate) fn parts(input: &mut Reader<'a>) -> Result<[Self; PARTS], Error> {
-        let mut parts = [const { None }; PARTS];
-        for part in &mut parts {
-            let frame = Frame::take(input)?;
-            *part = Some(Self { frame: Some(frame), size: frame.size(), content: OnceCell::new() });
+    pub(crate) fn read_sections(input: &mut Reader<'a>) -> Result<[Self; SECTION_COUNT], Error> {
+        let mut sections = [const { None }; SECTION_COUNT];
+        for section in &mut sections {
+            let frame = EncodedFrame::read_verified(input)?;
+            *section =
+                Some(Self { frame: Some(frame), size: frame.uncompressed_len(), content: OnceCell::new() });
         }
-        Ok(parts.map(|part| part.unwrap_or_else(|| Self::plain(Vec::new()))))
+        Ok(sections.map(|section| section.unwrap_or_else(|| Self::from_decompressed(Vec::new()))))
     }
 
     /// Returns the decompressed size in bytes.
@@ -42,18 +43,18 @@ impl<'a> LazyFrame<'a> {
     pub(crate) fn get(&self) -> Result<&[u8], Error> {
         match self.content.get() {
             Some(content) => Ok(content),
-            None => self.open(),
+            None => self.decompress(),
         }
     }
 
     #[cold]
-    fn open(&self) -> Result<&[u8], Error> {
-        let content = self.frame.as_ref().map(Frame::inflate).transpose()?.unwrap_or_default();
+    fn decompress(&self) -> Result<&[u8], Error> {
+        let content = self.frame.as_ref().map(EncodedFrame::decompress).transpose()?.unwrap_or_default();
         Ok(self.content.get_or_init(|| content))
     }
 
     /// Consumes the frame and returns its decompressed content.
-    pub(crate) fn take(self) -> Result<Vec<u8>, Error> {
+    pub(crate) fn into_content(self) -> Result<Vec<u8>, Error> {
         self.get()?;
         Ok(self.content.into_inner().unwrap_or_default())
     }

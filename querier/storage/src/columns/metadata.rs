@@ -12,12 +12,12 @@ use std::ops::Range;
 use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 use tricord_model::codec::Reader;
-use tricord_model::logs::frame::{self, Frame};
+use tricord_model::logs::frame::{self, EncodedFrame};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::check_version;
-use super::decode::Columns;
-use super::encode::{PARTS, Sink};
+use super::decode::ColumnReader;
+use super::encode::{ColumnEncoder, SECTION_COUNT};
 use super::frame_builder::{FrameBuilder, byte_width};
 use super::lazy_frame::LazyFrame;
 use super::row_index::RowIndex;
@@ -28,30 +28,30 @@ const VERSION: u8 = 1;
 pub(crate) const MAX_PAIRS: usize = 16 << 20;
 
 /// Slots in the cache that deduplicates the recent values of a column.
-const RECENT: usize = 256;
+const RECENT_VALUE_SLOTS: usize = 256;
 
 /// The metadata of a block's rows. A column is decompressed on first access.
 #[derive(Debug)]
-pub struct Metadata<'a> {
+pub struct MetadataReader<'a> {
     names: Vec<String>,
-    columns: Vec<Column<'a>>,
-    places: RowIndex,
+    columns: Vec<LazyColumn<'a>>,
+    row_index: RowIndex,
 }
 
 #[derive(Debug)]
-enum Column<'a> {
-    Packed(Reader<'a>),
-    Open(Box<Columns<'a>>),
+enum LazyColumn<'a> {
+    Compressed(Reader<'a>),
+    Decompressed(Box<ColumnReader<'a>>),
 }
 
 /// Names and values of a row's metadata.
-pub type Pairs<'a> = SmallVec<[(&'a str, &'a str); 16]>;
+pub type MetadataPairs<'a> = SmallVec<[(&'a str, &'a str); 16]>;
 
 /// A subset of the metadata names of a block.
 #[derive(Clone, Debug)]
-pub struct Names(Vec<bool>);
+pub struct NameSet(Vec<bool>);
 
-impl Names {
+impl NameSet {
     /// Returns whether the subset is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -61,7 +61,7 @@ impl Names {
 
 /// A dictionary-encoded column.
 #[derive(Clone, Debug, Default)]
-pub struct Texts {
+pub struct DictionaryColumn {
     /// For each row, the index of its value plus one, or 0 if the row has no value.
     pub codes: Vec<u32>,
     /// The dictionary, which may contain duplicates.
@@ -70,13 +70,13 @@ pub struct Texts {
 
 /// A reusable buffer for the metadata of one row.
 #[derive(Debug, Default)]
-pub struct Values {
+pub struct MetadataBuffer {
     text: Vec<u8>,
     /// The index of each name and the end offset of its value.
     ends: Vec<(u32, usize)>,
 }
 
-impl<'a> Metadata<'a> {
+impl<'a> MetadataReader<'a> {
     /// Opens the output of [`write`] for `rows` rows. Consumes all of `input`.
     pub(crate) fn open(input: &mut Reader<'a>, rows: usize) -> Result<Self, Error> {
         check_version(input, VERSION)?;
@@ -86,104 +86,106 @@ impl<'a> Metadata<'a> {
         let names = (0..count).map(|_| shapes.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
         let lists = read_shapes(shapes, names.len())?;
         let bytes = shapes.u8()?;
-        let places = RowIndex::new(lists, shapes.rest(), rows, bytes)?;
+        let row_index = RowIndex::new(lists, shapes.rest(), rows, bytes)?;
         let mut columns = Vec::with_capacity(names.len());
         for _ in &names {
-            columns.push(Column::Packed(input.clone()));
-            Frame::skip(input)?;
+            columns.push(LazyColumn::Compressed(input.clone()));
+            EncodedFrame::skip(input)?;
         }
         if input.is_empty() {
-            Ok(Self { names, columns, places })
+            Ok(Self { names, columns, row_index })
         } else {
-            Err(Error::corrupt("a block's metadata goes on"))
+            Err(Error::corrupt("block metadata has trailing bytes"))
         }
     }
 
     /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
     /// first row.
-    pub fn enter(&mut self, rows: Range<usize>) {
-        self.places.enter(rows);
+    pub fn seek(&mut self, rows: Range<usize>) {
+        self.row_index.seek(rows);
     }
 
     /// Returns each row's first value for a name, or `None` if no row has the name.
     ///
     /// # Errors
-    /// Same as [`Metadata::load`].
-    pub(crate) fn column(&mut self, name: &str, rows: usize) -> Result<Option<Texts>, Error> {
-        let Some(name) = self.names.iter().position(|known| known == name) else { return Ok(None) };
-        let shapes = 0..self.places.kinds();
-        let count =
-            |shape| self.places.columns(shape).iter().filter(|of| **of as usize == name).count() as u32;
+    /// Same as [`MetadataReader::load`].
+    pub(crate) fn column(&mut self, name: &str, rows: usize) -> Result<Option<DictionaryColumn>, Error> {
+        let Some(name) = self.names.iter().position(|candidate| candidate == name) else { return Ok(None) };
+        let shapes = 0..self.row_index.shape_count();
+        let count = |shape| {
+            self.row_index.columns(shape).iter().filter(|candidate| **candidate as usize == name).count()
+                as u32
+        };
         let counts: Vec<u32> = shapes.map(count).collect();
         let columns = self.columns[name].open()?;
-        let (mut known, mut text, mut next): (Vec<u32>, Vec<u8>, u32) = Default::default();
-        let mut texts = Texts { codes: vec![0; rows], values: Vec::new() };
-        let mut recent = [0u32; RECENT];
-        for (row, code) in texts.codes.iter_mut().enumerate() {
-            let count = counts[self.places.kind(row)];
+        let (mut codes_by_value, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
+        let mut column = DictionaryColumn { codes: vec![0; rows], values: Vec::new() };
+        let mut recent = [0u32; RECENT_VALUE_SLOTS];
+        for (row, code) in column.codes.iter_mut().enumerate() {
+            let count = counts[self.row_index.shape(row)];
             if count == 0 {
                 continue;
             }
-            let kind = columns.kind(0, next)?.map(usize::from);
-            *code = kind.and_then(|kind| known.get(kind)).copied().unwrap_or(0);
+            let value_code = columns.value_code(0, position)?.map(usize::from);
+            *code = value_code.and_then(|value_code| codes_by_value.get(value_code)).copied().unwrap_or(0);
             if *code == 0 {
                 text.clear();
-                columns.write(0, next, 0, &mut text)?;
-                let value =
-                    std::str::from_utf8(&text).map_err(|_| Error::corrupt("a column is not UTF-8"))?;
+                columns.append_value(0, position, 0, &mut text)?;
+                let value = std::str::from_utf8(&text)
+                    .map_err(|_| Error::corrupt("metadata column is not valid UTF-8"))?;
                 // Integer columns may have no codes but usually have few distinct values, so deduplicate by
                 // hash.
-                let seen = &mut recent[xxh3_64(&text) as usize % RECENT];
-                if (*seen as usize).checked_sub(1).is_none_or(|seen| texts.values[seen] != value) {
-                    texts.values.push(value.to_owned());
-                    *seen = texts.values.len() as u32;
+                let slot = &mut recent[xxh3_64(&text) as usize % RECENT_VALUE_SLOTS];
+                if (*slot as usize).checked_sub(1).is_none_or(|slot| column.values[slot] != value) {
+                    column.values.push(value.to_owned());
+                    *slot = column.values.len() as u32;
                 }
-                *code = *seen;
-                if let Some(kind) = kind {
-                    known.resize(known.len().max(kind + 1), 0);
-                    known[kind] = *code;
+                *code = *slot;
+                if let Some(value_code) = value_code {
+                    codes_by_value.resize(codes_by_value.len().max(value_code + 1), 0);
+                    codes_by_value[value_code] = *code;
                 }
             }
-            next += count;
+            position += count;
         }
-        Ok(Some(texts))
+        Ok(Some(column))
     }
 
     /// Returns the names that any of `rows` has.
-    pub(crate) fn names_of(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        let mut shapes = vec![false; self.places.kinds()];
-        rows.for_each(|row| shapes[self.places.kind(row)] = true);
-        let mut is_there = vec![false; self.names.len()];
+    pub(crate) fn names_in_rows(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
+        let mut shapes = vec![false; self.row_index.shape_count()];
+        rows.for_each(|row| shapes[self.row_index.shape(row)] = true);
+        let mut is_present = vec![false; self.names.len()];
         for (shape, _) in shapes.iter().enumerate().filter(|(_, is_used)| **is_used) {
-            self.places.columns(shape).iter().for_each(|name| is_there[*name as usize] = true);
+            self.row_index.columns(shape).iter().for_each(|name| is_present[*name as usize] = true);
         }
         self.names
             .iter()
-            .zip(is_there)
-            .filter(|(_, is_there)| *is_there)
+            .zip(is_present)
+            .filter(|(_, is_present)| *is_present)
             .map(|(name, _)| name.as_str())
             .collect()
     }
 
     /// Returns whether any row may have no metadata.
-    pub(crate) fn may_be_bare(&self) -> bool {
-        (0..self.places.kinds()).any(|kind| self.places.columns(kind).is_empty())
+    pub(crate) fn may_have_empty_row(&self) -> bool {
+        (0..self.row_index.shape_count()).any(|shape| self.row_index.columns(shape).is_empty())
     }
 
     /// Returns whether a row has no metadata.
-    pub(crate) fn is_bare(&self, row: usize) -> bool {
-        self.places.columns(self.places.kind(row)).is_empty()
+    pub(crate) fn is_row_empty(&self, row: usize) -> bool {
+        self.row_index.columns(self.row_index.shape(row)).is_empty()
     }
 
     /// Returns whether any row may have this name.
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.names.iter().any(|one| one == name)
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names.iter().any(|candidate| candidate == name)
     }
 
     /// Returns the subset of names for which `is_wanted` is true.
     #[must_use]
-    pub fn names(&self, is_wanted: impl Fn(&str) -> bool) -> Names {
-        Names(self.names.iter().map(|name| is_wanted(name)).collect())
+    pub fn select_names(&self, is_wanted: impl Fn(&str) -> bool) -> NameSet {
+        NameSet(self.names.iter().map(|name| is_wanted(name)).collect())
     }
 
     /// Loads a row's pairs with the given names into `buffer`.
@@ -193,15 +195,16 @@ impl<'a> Metadata<'a> {
     ///
     /// # Panics
     /// Panics if the row is outside the range passed to [`MetadataReader::seek`].
-    pub fn load(&mut self, row: usize, names: &Names, to: &mut Values) -> Result<(), Error> {
-        to.text.clear();
-        to.ends.clear();
+    pub fn load(&mut self, row: usize, names: &NameSet, buffer: &mut MetadataBuffer) -> Result<(), Error> {
+        buffer.text.clear();
+        buffer.ends.clear();
         if names.is_empty() {
             return Ok(());
         }
-        for (name, place) in self.places.of(row).filter(|(name, _)| names.0[*name as usize]) {
-            self.columns[name as usize].open()?.write(0, place, 0, &mut to.text)?;
-            to.ends.push((name, to.text.len()));
+        for (name, position) in self.row_index.row_positions(row).filter(|(name, _)| names.0[*name as usize])
+        {
+            self.columns[name as usize].open()?.append_value(0, position, 0, &mut buffer.text)?;
+            buffer.ends.push((name, buffer.text.len()));
         }
         Ok(())
     }
@@ -210,66 +213,73 @@ impl<'a> Metadata<'a> {
     /// equal codes have equal values.
     ///
     /// # Errors
-    /// Same as [`Metadata::load`].
+    /// Same as [`MetadataReader::load`].
     ///
     /// # Panics
-    /// Same as [`Metadata::load`].
-    pub fn kind(&mut self, row: usize, names: &Names) -> Result<Option<u64>, Error> {
+    /// Same as [`MetadataReader::load`].
+    pub fn value_code(&mut self, row: usize, names: &NameSet) -> Result<Option<u64>, Error> {
         if names.is_empty() {
             return Ok(Some(0));
         }
         // Start above 0, so that different value counts give different codes.
-        let mut kind = self.places.kind(row) as u64 + 1;
-        if kind > u64::from(u16::MAX) {
+        let mut code = self.row_index.shape(row) as u64 + 1;
+        if code > u64::from(u16::MAX) {
             return Ok(None);
         }
-        for (name, place) in self.places.of(row).filter(|(name, _)| names.0[*name as usize]) {
-            let Some(value) = self.columns[name as usize].open()?.kind(0, place)? else { return Ok(None) };
-            if kind.leading_zeros() < u16::BITS {
+        for (name, position) in self.row_index.row_positions(row).filter(|(name, _)| names.0[*name as usize])
+        {
+            let Some(value) = self.columns[name as usize].open()?.value_code(0, position)? else {
+                return Ok(None);
+            };
+            if code.leading_zeros() < u16::BITS {
                 return Ok(None);
             }
-            kind = kind << u16::BITS | u64::from(value);
+            code = code << u16::BITS | u64::from(value);
         }
-        Ok(Some(kind))
+        Ok(Some(code))
     }
 
     /// Returns the pairs that were loaded into `buffer`, sorted by name.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a value is not UTF-8.
-    pub fn pairs<'v>(&'v self, from: &'v Values) -> Result<Pairs<'v>, Error> {
-        let corrupt = || Error::corrupt("metadata of a block is not UTF-8");
-        let text = std::str::from_utf8(&from.text).map_err(|_| corrupt())?;
+    pub fn pairs<'v>(&'v self, buffer: &'v MetadataBuffer) -> Result<MetadataPairs<'v>, Error> {
+        let corrupt = || Error::corrupt("block metadata is not valid UTF-8");
+        let text = std::str::from_utf8(&buffer.text).map_err(|_| corrupt())?;
         let mut start = 0;
         let pair = |(name, end): &(u32, usize)| {
             let value = text.get(start..*end).ok_or_else(corrupt)?;
             start = *end;
             Ok((self.names[*name as usize].as_str(), value))
         };
-        from.ends.iter().map(pair).collect()
+        buffer.ends.iter().map(pair).collect()
     }
 }
 
-impl<'a> Column<'a> {
+impl<'a> LazyColumn<'a> {
     #[inline]
-    fn open(&mut self) -> Result<&mut Columns<'a>, Error> {
-        if let Self::Packed(packed) = self {
-            *self = Self::Open(Box::new(read_column(&frame::read(packed)?)?));
+    fn open(&mut self) -> Result<&mut ColumnReader<'a>, Error> {
+        if let Self::Compressed(compressed) = self {
+            *self = Self::Decompressed(Box::new(read_column(&frame::read(compressed)?)?));
         }
         match self {
-            Self::Open(columns) => Ok(columns),
-            Self::Packed(_) => Err(Error::corrupt("a column of metadata is not there")),
+            Self::Decompressed(columns) => Ok(columns),
+            Self::Compressed(_) => Err(Error::corrupt("metadata column is missing")),
         }
     }
 }
 
-fn read_column<'a>(content: &[u8]) -> Result<Columns<'a>, Error> {
-    let (input, mut parts) = (&mut Reader::new(content), [const { Vec::new() }; PARTS]);
-    for part in &mut parts {
-        *part = input.bytes()?.to_vec();
+fn read_column<'a>(content: &[u8]) -> Result<ColumnReader<'a>, Error> {
+    let (input, mut sections) = (&mut Reader::new(content), [const { Vec::new() }; SECTION_COUNT]);
+    for section in &mut sections {
+        *section = input.bytes()?.to_vec();
     }
-    let parts = parts.map(LazyFrame::plain);
-    if input.is_empty() { Columns::read(parts) } else { Err(Error::corrupt("a column of metadata goes on")) }
+    let sections = sections.map(LazyFrame::from_decompressed);
+    if input.is_empty() {
+        ColumnReader::read(sections)
+    } else {
+        Err(Error::corrupt("metadata column has trailing bytes"))
+    }
 }
 
 /// Returns the concatenated name indexes of all shapes and the end offset of each shape.
@@ -282,7 +292,7 @@ fn read_shapes(input: &mut Reader<'_>, names: usize) -> Result<(Vec<u32>, Vec<u3
         ends.push(shapes.len() as u32);
     }
     if shapes.iter().any(|name| *name as usize >= names) {
-        return Err(Error::corrupt("a block has metadata of an unknown name"));
+        return Err(Error::corrupt("block metadata has a name index that is out of range"));
     }
     Ok((shapes, ends))
 }
@@ -293,13 +303,13 @@ pub(crate) fn write(
     names: &[String],
     rows: &[&[(u32, &str)]],
     out: &mut Vec<u8>,
-    tell: &mut dyn FnMut(usize, &[&str]),
+    on_column: &mut dyn FnMut(usize, &[&str]),
 ) {
     let mut counts = vec![0; names.len()];
     rows.iter().copied().flatten().for_each(|(name, _)| counts[*name as usize] += 1);
     let mut columns: Vec<Vec<&str>> = counts.into_iter().map(Vec::with_capacity).collect();
     let mut shapes: Vec<Vec<u32>> = Vec::new();
-    let mut numbers: HashMap<Vec<u32>, u64, RandomState> = HashMap::default();
+    let mut shape_ids: HashMap<Vec<u32>, u64, RandomState> = HashMap::default();
     let mut row_shapes = Vec::with_capacity(rows.len());
     let mut shape: Vec<u32> = Vec::new();
     for row in rows {
@@ -309,34 +319,34 @@ pub(crate) fn write(
             shape.clear();
             shape.extend(row.iter().map(|(name, _)| *name));
         }
-        let known = if is_same { row_shapes.last() } else { numbers.get(&shape) };
-        row_shapes.push(known.copied().unwrap_or_else(|| {
+        let shape_id = if is_same { row_shapes.last() } else { shape_ids.get(&shape) };
+        row_shapes.push(shape_id.copied().unwrap_or_else(|| {
             shapes.push(shape.clone());
-            numbers.insert(shape.clone(), shapes.len() as u64 - 1);
+            shape_ids.insert(shape.clone(), shapes.len() as u64 - 1);
             shapes.len() as u64 - 1
         }));
         row.iter().for_each(|(name, value)| columns[*name as usize].push(value));
     }
     let mut content = FrameBuilder::default();
-    let to = &mut content.writer();
-    to.u64(names.len() as u64);
-    names.iter().for_each(|name| to.str(name));
-    to.u64(shapes.len() as u64);
+    let writer = &mut content.writer();
+    writer.u64(names.len() as u64);
+    names.iter().for_each(|name| writer.str(name));
+    writer.u64(shapes.len() as u64);
     for shape in &shapes {
-        to.u64(shape.len() as u64);
-        shape.iter().for_each(|name| to.u64(u64::from(*name)));
+        writer.u64(shape.len() as u64);
+        shape.iter().for_each(|name| writer.u64(u64::from(*name)));
     }
     let bytes = byte_width(&row_shapes);
-    to.u8(bytes);
-    content.planes(&row_shapes, bytes);
+    writer.u8(bytes);
+    content.push_planes(&row_shapes, bytes);
     out.push(VERSION);
     content.write(out);
     for (name, column) in columns.iter().enumerate() {
-        let mut sink = Sink::default();
-        let few = sink.push(column);
-        tell(name, few.as_deref().unwrap_or(column));
-        let mut part = FrameBuilder::default();
-        sink.parts().into_iter().for_each(|of| part.append(of));
-        part.write(out);
+        let mut encoder = ColumnEncoder::default();
+        let distinct = encoder.push(column);
+        on_column(name, distinct.as_deref().unwrap_or(column));
+        let mut column_frame = FrameBuilder::default();
+        encoder.sections().into_iter().for_each(|section| column_frame.append(section));
+        column_frame.write(out);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::byte_planes::Planes;
+use super::byte_planes::BytePlanes;
 use crate::Error;
 
 /// The position of each row's values in the sparse columns of a block.
@@ -16,10 +16,10 @@ pub(crate) struct RowIndex {
     ends: Vec<u32>,
     /// Whether all rows have the same shape without repeated columns, so that a position equals the row
     /// number.
-    are_alike: bool,
+    is_uniform: bool,
     /// The shape of each row, as byte planes.
     rows: Vec<u8>,
-    planes: Planes,
+    planes: BytePlanes,
     /// The number of rows of each shape before `next`.
     seen: Vec<u32>,
     next: usize,
@@ -27,8 +27,8 @@ pub(crate) struct RowIndex {
     range: Range<usize>,
     is_ready: bool,
     /// The offset in `positions` of each row of the range.
-    firsts: Vec<u32>,
-    places: Vec<u32>,
+    row_offsets: Vec<u32>,
+    positions: Vec<u32>,
 }
 
 impl RowIndex {
@@ -38,18 +38,18 @@ impl RowIndex {
         (columns, ends): (Vec<u32>, Vec<u32>),
         rows: &[u8],
         count: usize,
-        bytes: u8,
+        width: u8,
     ) -> Result<Self, Error> {
-        let corrupt = || Error::corrupt("the rows of a block are malformed");
+        let corrupt = || Error::corrupt("row index is malformed");
         let mut end = 0;
-        let planes = Planes::take(&mut end, rows, count, bytes)?;
-        if end != rows.len() || planes.all(rows).into_iter().any(|kind| kind >= ends.len() as u64) {
+        let planes = BytePlanes::locate(&mut end, rows, count, width)?;
+        if end != rows.len() || planes.to_vec(rows).into_iter().any(|shape| shape >= ends.len() as u64) {
             return Err(corrupt());
         }
         let seen = vec![0; ends.len()];
         Ok(Self {
-            are_alike: ends.len() == 1
-                && columns.iter().enumerate().all(|(at, of)| !columns[..at].contains(of)),
+            is_uniform: ends.len() == 1
+                && columns.iter().enumerate().all(|(index, column)| !columns[..index].contains(column)),
             columns,
             ends,
             rows: rows.to_vec(),
@@ -58,31 +58,31 @@ impl RowIndex {
             next: 0,
             range: 0..0,
             is_ready: false,
-            firsts: Vec::new(),
-            places: Vec::new(),
+            row_offsets: Vec::new(),
+            positions: Vec::new(),
         })
     }
 
     /// Returns the number of shapes.
-    pub(crate) fn kinds(&self) -> usize {
+    pub(crate) fn shape_count(&self) -> usize {
         self.ends.len()
     }
 
     /// Returns the shape of a row.
     #[inline]
-    pub(crate) fn kind(&self, row: usize) -> usize {
+    pub(crate) fn shape(&self, row: usize) -> usize {
         self.planes.get(&self.rows, row) as usize
     }
 
     #[inline]
-    pub(crate) fn columns(&self, kind: usize) -> &[u32] {
-        let start = kind.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.columns[start as usize..self.ends[kind] as usize]
+    pub(crate) fn columns(&self, shape: usize) -> &[u32] {
+        let start = shape.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        &self.columns[start as usize..self.ends[shape] as usize]
     }
 
     /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
     /// first row.
-    pub(crate) fn enter(&mut self, rows: Range<usize>) {
+    pub(crate) fn seek(&mut self, rows: Range<usize>) {
         if rows.start < self.next {
             self.seen.fill(0);
             self.next = 0;
@@ -92,38 +92,38 @@ impl RowIndex {
 
     /// Returns the columns of a row, with its position in each.
     #[inline]
-    pub(crate) fn of(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
-        if !self.is_ready && !self.are_alike {
-            self.prepare();
+    pub(crate) fn row_positions(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
+        if !self.is_ready && !self.is_uniform {
+            self.compute_positions();
         }
-        let (places, own) = match self.are_alike {
+        let (positions, uniform_position) = match self.is_uniform {
             true => (&[][..], Some(row as u32)),
-            false => (&self.places[self.firsts[row - self.range.start] as usize..], None),
+            false => (&self.positions[self.row_offsets[row - self.range.start] as usize..], None),
         };
-        let columns = self.columns(self.kind(row)).iter().enumerate();
-        columns.map(move |(at, column)| (*column, own.unwrap_or_else(|| places[at])))
+        let columns = self.columns(self.shape(row)).iter().enumerate();
+        columns.map(move |(index, column)| (*column, uniform_position.unwrap_or_else(|| positions[index])))
     }
 
     #[cold]
-    fn prepare(&mut self) {
+    fn compute_positions(&mut self) {
         for row in self.next..self.range.start {
-            let kind = self.kind(row);
-            self.seen[kind] += 1;
+            let shape = self.shape(row);
+            self.seen[shape] += 1;
         }
         let mut counts = vec![0u32; self.columns.iter().max().map_or(0, |last| *last as usize + 1)];
-        for (kind, seen) in self.seen.iter().enumerate().filter(|(_, seen)| **seen > 0) {
-            self.columns(kind).iter().for_each(|column| counts[*column as usize] += seen);
+        for (shape, seen) in self.seen.iter().enumerate().filter(|(_, seen)| **seen > 0) {
+            self.columns(shape).iter().for_each(|column| counts[*column as usize] += seen);
         }
-        self.firsts.clear();
-        self.places.clear();
+        self.row_offsets.clear();
+        self.positions.clear();
         for row in self.range.clone() {
-            let kind = self.kind(row);
-            self.seen[kind] += 1;
-            self.firsts.push(self.places.len() as u32);
-            let start = kind.checked_sub(1).map_or(0, |before| self.ends[before]);
-            for column in &self.columns[start as usize..self.ends[kind] as usize] {
+            let shape = self.shape(row);
+            self.seen[shape] += 1;
+            self.row_offsets.push(self.positions.len() as u32);
+            let start = shape.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+            for column in &self.columns[start as usize..self.ends[shape] as usize] {
                 let count = &mut counts[*column as usize];
-                self.places.push(*count);
+                self.positions.push(*count);
                 *count += 1;
             }
         }

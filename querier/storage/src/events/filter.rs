@@ -10,10 +10,10 @@
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::grams::{For, Grams};
-use super::templates::Templates;
-use super::words::MARK;
-use super::writer::Row;
+use super::grams::{CaseMode, NgramHasher};
+use super::templates::BlockTemplates;
+use super::words::PLACEHOLDER;
+use super::writer::BlockRow;
 use crate::Error;
 use crate::columns::check_version;
 
@@ -23,23 +23,24 @@ const MAX_POWER: u8 = 19;
 const MIN_POWER: u8 = 8;
 /// Filters with fewer 64-bit words than this use little space, so they get a lower fill ratio, which reduces
 /// false positives.
-const SMALL_WORDS: usize = 1 << 10;
+const SMALL_FILTER_WORDS: usize = 1 << 10;
 /// The right shift of a hash that yields its second bit position.
-const SHIFT: u32 = 32;
+const SECOND_PROBE_SHIFT: u32 = 32;
 
 /// The n-gram hashes of a search string, for testing against a [`BloomFilter`].
 #[derive(Clone, Debug)]
-pub struct Needle {
+pub struct FilterProbe {
     hashes: Vec<u64>,
 }
 
-impl Needle {
+impl FilterProbe {
     /// Hashes a search string. With `ignore_case`, the probe is valid for a case-insensitive search, as with
     /// `(?i)`.
     #[must_use]
     pub fn new(text: &str, ignore_case: bool) -> Self {
-        let (mut hashes, whom) = (Vec::new(), if ignore_case { For::AnyCase } else { For::Text });
-        Grams::new(whom).each(text, |hash| hashes.push(hash));
+        let (mut hashes, case_mode) =
+            (Vec::new(), if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact });
+        NgramHasher::new(case_mode).for_each_hash(text, |hash| hashes.push(hash));
         hashes.sort_unstable();
         hashes.dedup();
         Self { hashes }
@@ -48,14 +49,14 @@ impl Needle {
     /// Returns whether the string has no n-grams, for example because it is too short, so that no filter can
     /// rule it out.
     #[must_use]
-    pub fn is_everywhere(&self) -> bool {
+    pub fn matches_every_filter(&self) -> bool {
         self.hashes.is_empty()
     }
 }
 
-fn places(hash: u64, power: u8) -> [usize; 2] {
+fn bit_positions(hash: u64, power: u8) -> [usize; 2] {
     let mask = (1u64 << power) - 1;
-    [hash & mask, hash >> SHIFT & mask].map(|place| place as usize)
+    [hash & mask, hash >> SECOND_PROBE_SHIFT & mask].map(|position| position as usize)
 }
 
 fn checksum(power: u8, bits: &[u8]) -> [u8; 4] {
@@ -64,22 +65,22 @@ fn checksum(power: u8, bits: &[u8]) -> [u8; 4] {
 
 /// The Bloom filter of a log block.
 #[derive(Clone, Copy, Debug)]
-pub struct Filter<'a> {
+pub struct BloomFilter<'a> {
     power: u8,
     bits: &'a [u8],
 }
 
-impl<'a> Filter<'a> {
+impl<'a> BloomFilter<'a> {
     /// Parses a filter and verifies its checksum.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the filter is corrupt or has an unknown version.
     pub fn read(bytes: &'a [u8]) -> Result<Self, Error> {
-        let (filter, expected) = Self::parts(bytes)?;
+        let (filter, expected) = Self::parse(bytes)?;
         if checksum(filter.power, filter.bits) == expected {
             Ok(filter)
         } else {
-            Err(Error::corrupt("a filter of logs is damaged"))
+            Err(Error::corrupt("log block filter has a checksum mismatch"))
         }
     }
 
@@ -88,45 +89,47 @@ impl<'a> Filter<'a> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the version or size is invalid.
-    pub fn open(bytes: &'a [u8]) -> Result<Self, Error> {
-        Self::parts(bytes).map(|(filter, _)| filter)
+    pub fn read_unverified(bytes: &'a [u8]) -> Result<Self, Error> {
+        Self::parse(bytes).map(|(filter, _)| filter)
     }
 
-    fn parts(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Error> {
+    fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Error> {
         let input = &mut Reader::new(bytes);
         check_version(input, VERSION)?;
         let (power, expected, bits) = (input.u8()?, input.raw(4)?, input.rest());
         if (MIN_POWER..=MAX_POWER).contains(&power) && bits.len() == 1 << (power - 3) {
             Ok((Self { power, bits }, expected))
         } else {
-            Err(Error::corrupt("a filter of logs is damaged"))
+            Err(Error::corrupt("log block filter has an invalid size"))
         }
     }
 
     /// Returns whether a line or metadata value in the block may contain the search string. There are no
     /// false negatives.
     #[must_use]
-    pub fn may_have(&self, needle: &Needle) -> bool {
-        let is_set = |place: usize| self.bits[place / 8] >> (place % 8) & 1 == 1;
-        needle.hashes.iter().all(|hash| places(*hash, self.power).into_iter().all(is_set))
+    pub fn may_contain(&self, probe: &FilterProbe) -> bool {
+        let is_set = |position: usize| self.bits[position / 8] >> (position % 8) & 1 == 1;
+        probe.hashes.iter().all(|hash| bit_positions(*hash, self.power).into_iter().all(is_set))
     }
 }
 
 /// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
-pub(super) struct Builder<'a> {
+pub(super) struct FilterBuilder<'a> {
     bits: Vec<u64>,
-    grams: Grams<'a>,
+    grams: NgramHasher<'a>,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> FilterBuilder<'a> {
     pub(super) fn new() -> Self {
-        Self { bits: vec![0; 1 << (MAX_POWER - 6)], grams: Grams::new(For::Text) }
+        Self { bits: vec![0; 1 << (MAX_POWER - 6)], grams: NgramHasher::new(CaseMode::Exact) }
     }
 
     pub(super) fn add(&mut self, text: &'a str) {
         let bits = &mut self.bits;
-        self.grams.each(text, |hash| {
-            places(hash, MAX_POWER).into_iter().for_each(|place| bits[place / 64] |= 1 << (place % 64));
+        self.grams.for_each_hash(text, |hash| {
+            bit_positions(hash, MAX_POWER)
+                .into_iter()
+                .for_each(|position| bits[position / 64] |= 1 << (position % 64));
         });
     }
 
@@ -135,9 +138,9 @@ impl<'a> Builder<'a> {
         while power > MIN_POWER {
             let (lower, upper) = self.bits.split_at(self.bits.len() / 2);
             let half: Vec<u64> = lower.iter().zip(upper).map(|(lower, upper)| lower | upper).collect();
-            let set: usize = half.iter().map(|word| word.count_ones() as usize).sum();
-            let tenths = if half.len() < SMALL_WORDS { 2 } else { 4 };
-            if set * 10 > half.len() * 64 * tenths {
+            let set_bits: usize = half.iter().map(|word| word.count_ones() as usize).sum();
+            let max_fill_tenths = if half.len() < SMALL_FILTER_WORDS { 2 } else { 4 };
+            if set_bits * 10 > half.len() * 64 * max_fill_tenths {
                 break;
             }
             (self.bits, power) = (half, power - 1);
@@ -151,25 +154,28 @@ impl<'a> Builder<'a> {
 
 /// Appends the filter for `rows`, whose lines have been split into `templates`. The constant text of a
 /// template is hashed only once.
-pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) {
-    let mut filter = Builder::new();
-    let is_joined: Vec<bool> = found.templates.iter().map(|(text, _)| joins_words(text)).collect();
-    let mut has_words = vec![false; found.columns.len()];
-    for ((text, columns), _) in found.templates.iter().zip(&is_joined).filter(|(_, is_joined)| !**is_joined) {
+pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: &mut Vec<u8>) {
+    let mut filter = FilterBuilder::new();
+    let needs_full_line: Vec<bool> =
+        templates.templates.iter().map(|(text, _)| has_ngram_across_placeholder(text)).collect();
+    let mut is_indexed = vec![false; templates.columns.len()];
+    for ((text, columns), _) in
+        templates.templates.iter().zip(&needs_full_line).filter(|(_, needs_full_line)| !**needs_full_line)
+    {
         filter.add(text);
-        columns.iter().for_each(|column| has_words[*column as usize] = true);
+        columns.iter().for_each(|column| is_indexed[*column as usize] = true);
     }
-    for (column, _) in found.columns.iter().zip(has_words).filter(|(_, has_words)| *has_words) {
+    for (column, _) in templates.columns.iter().zip(is_indexed).filter(|(_, is_indexed)| *is_indexed) {
         // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
         // example.
         let mut last = "";
-        for word in column.words.iter().filter(|word| **word != std::mem::replace(&mut last, word)) {
-            filter.add(word);
+        for token in column.tokens.iter().filter(|token| **token != std::mem::replace(&mut last, token)) {
+            filter.add(token);
         }
     }
     let mut last: Vec<&str> = Vec::new();
-    for (row, template) in rows.iter().zip(&found.rows) {
-        if (*template as usize).checked_sub(1).is_none_or(|template| is_joined[template]) {
+    for (row, template) in rows.iter().zip(&templates.row_templates) {
+        if (*template as usize).checked_sub(1).is_none_or(|template| needs_full_line[template]) {
             filter.add(row.line);
         }
         last.resize(last.len().max(row.pairs.len()), "");
@@ -184,15 +190,17 @@ pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) 
 
 /// Returns whether an n-gram may span a placeholder and the adjacent text. If so, the template's lines must
 /// be hashed in full.
-fn joins_words(template: &str) -> bool {
+fn has_ngram_across_placeholder(template: &str) -> bool {
     let bytes = template.as_bytes();
-    let at = |at: usize| bytes.get(at).copied().unwrap_or_default();
-    let is_digit = |byte: u8| byte.is_ascii_digit() || byte == MARK as u8;
-    let joins = |beside: u8, behind: u8| !beside.is_ascii() || (beside == b'.' && is_digit(behind));
-    let mut marks = template.match_indices(MARK);
-    marks.any(|(mark, _)| {
-        let (before, earlier) = (at(mark.wrapping_sub(1)), at(mark.wrapping_sub(2)));
+    let at = |offset: usize| bytes.get(offset).copied().unwrap_or_default();
+    let is_digit = |byte: u8| byte.is_ascii_digit() || byte == PLACEHOLDER as u8;
+    let continues_run = |adjacent: u8, next: u8| !adjacent.is_ascii() || (adjacent == b'.' && is_digit(next));
+    let mut placeholders = template.match_indices(PLACEHOLDER);
+    placeholders.any(|(offset, _)| {
+        let (previous, second_previous) = (at(offset.wrapping_sub(1)), at(offset.wrapping_sub(2)));
         // An escape sequence consists of a backslash and the start of the following token.
-        joins(at(mark + 1), at(mark + 2)) || joins(before, earlier) || before == b'\\'
+        continues_run(at(offset + 1), at(offset + 2))
+            || continues_run(previous, second_previous)
+            || previous == b'\\'
     })
 }

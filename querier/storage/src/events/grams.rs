@@ -15,17 +15,17 @@
 use std::hash::BuildHasher;
 
 /// The length of an n-gram in bytes.
-const GRAM: usize = 5;
+const NGRAM_LEN: usize = 5;
 /// The number of consecutive n-grams from which one minimizer is selected.
-const WINDOW: usize = 4;
+const MINIMIZER_WINDOW: usize = 4;
 
 /// The hash for `\u`, which starts a Unicode escape in JSON.
 const ESCAPE_HASH: u64 = mix(1);
 /// The hashes for the two characters that start an ANSI color code: ESC and CSI (U+009B).
-const COLOUR_HASHES: [u64; 2] = [mix(2), mix(3)];
+const COLOR_HASHES: [u64; 2] = [mix(2), mix(3)];
 
 /// Maps each byte that can be part of a run to its lowercase form, and all other bytes to 0.
-const FOLDED: [u8; 256] = {
+const CASE_FOLD_TABLE: [u8; 256] = {
     let mut folded = [0u8; 256];
     let mut byte = 0usize;
     while byte < 256 {
@@ -39,106 +39,115 @@ const FOLDED: [u8; 256] = {
 
 /// Determines which n-grams of a string are hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum For {
+pub(super) enum CaseMode {
     /// For stored strings and case-sensitive searches.
-    Text,
+    Exact,
     /// For case-insensitive searches. N-grams with non-ASCII bytes are skipped, because those bytes differ
     /// between cases.
-    AnyCase,
+    IgnoreCase,
 }
 
 /// The number of slots in the cache of recent runs.
-const SEEN: usize = 4096;
+const RUN_CACHE_SLOTS: usize = 4096;
 /// Longer runs rarely repeat, so they are not cached.
-const MAX_SEEN: usize = 32;
+const MAX_CACHED_RUN_LEN: usize = 32;
 
 /// Emits the n-gram hashes of strings, possibly with duplicates. Skips recently seen runs, whose hashes it
 /// has already emitted.
-pub(super) struct Grams<'a> {
-    whom: For,
-    seen: Vec<&'a [u8]>,
+pub(super) struct NgramHasher<'a> {
+    case_mode: CaseMode,
+    recent_runs: Vec<&'a [u8]>,
     hasher: foldhash::fast::FixedState,
     run: Vec<u8>,
 }
 
-impl<'a> Grams<'a> {
-    pub(super) fn new(whom: For) -> Self {
-        Self { whom, seen: vec![&[]; SEEN], hasher: foldhash::fast::FixedState::default(), run: Vec::new() }
+impl<'a> NgramHasher<'a> {
+    pub(super) fn new(case_mode: CaseMode) -> Self {
+        Self {
+            case_mode,
+            recent_runs: vec![&[]; RUN_CACHE_SLOTS],
+            hasher: foldhash::fast::FixedState::default(),
+            run: Vec::new(),
+        }
     }
 
-    pub(super) fn each(&mut self, text: &'a str, mut take: impl FnMut(u64)) {
-        let (bytes, mut at) = (text.as_bytes(), 0);
-        while at < bytes.len() {
-            let start = at;
-            while let Some(byte) = bytes.get(at)
-                && (FOLDED[usize::from(*byte)] != 0 || (*byte == b'.' && is_between_digits(bytes, at)))
+    pub(super) fn for_each_hash(&mut self, text: &'a str, mut emit: impl FnMut(u64)) {
+        let (bytes, mut offset) = (text.as_bytes(), 0);
+        while offset < bytes.len() {
+            let start = offset;
+            while let Some(byte) = bytes.get(offset)
+                && (CASE_FOLD_TABLE[usize::from(*byte)] != 0
+                    || (*byte == b'.' && is_between_digits(bytes, offset)))
             {
-                at += 1;
+                offset += 1;
             }
-            self.each_of_run(&bytes[start..at], &mut take);
-            match bytes.get(at) {
-                Some(0x1b) => take(COLOUR_HASHES[0]),
-                Some(b'\\') if matches!(bytes.get(at + 1), Some(b'u' | b'U')) => take(ESCAPE_HASH),
+            self.hash_run(&bytes[start..offset], &mut emit);
+            match bytes.get(offset) {
+                Some(0x1b) => emit(COLOR_HASHES[0]),
+                Some(b'\\') if matches!(bytes.get(offset + 1), Some(b'u' | b'U')) => emit(ESCAPE_HASH),
                 _ => {}
             }
-            at += 1;
+            offset += 1;
         }
     }
 
-    fn each_of_run(&mut self, bytes: &'a [u8], take: &mut impl FnMut(u64)) {
+    fn hash_run(&mut self, bytes: &'a [u8], emit: &mut impl FnMut(u64)) {
         let is_ascii = bytes.is_ascii();
-        if bytes.len() < GRAM && is_ascii {
+        if bytes.len() < NGRAM_LEN && is_ascii {
             return;
         }
-        if bytes.len() <= MAX_SEEN {
-            let seen = &mut self.seen[self.hasher.hash_one(bytes) as usize % SEEN];
-            if *seen == bytes {
+        if bytes.len() <= MAX_CACHED_RUN_LEN {
+            let slot = &mut self.recent_runs[self.hasher.hash_one(bytes) as usize % RUN_CACHE_SLOTS];
+            if *slot == bytes {
                 return;
             }
-            *seen = bytes;
+            *slot = bytes;
         }
         if !is_ascii && bytes.windows(2).any(|pair| pair == [0xc2, 0x9b]) {
-            take(COLOUR_HASHES[1]);
+            emit(COLOR_HASHES[1]);
         }
         self.run.clear();
         // A period between digits maps to 0 in the table, and `max` restores it.
-        self.run.extend(bytes.iter().map(|byte| FOLDED[usize::from(*byte)].max(b'.')));
+        self.run.extend(bytes.iter().map(|byte| CASE_FOLD_TABLE[usize::from(*byte)].max(b'.')));
         if !is_ascii {
-            fold_signs(&mut self.run);
+            fold_unicode_letters(&mut self.run);
         }
-        each_of_folded(&self.run, self.whom, take);
+        hash_folded_run(&self.run, self.case_mode, emit);
     }
 }
 
-fn is_between_digits(bytes: &[u8], at: usize) -> bool {
-    let is_digit = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
-    at > 0 && is_digit(at - 1) && is_digit(at + 1)
+fn is_between_digits(bytes: &[u8], offset: usize) -> bool {
+    let is_digit = |offset: usize| bytes.get(offset).is_some_and(u8::is_ascii_digit);
+    offset > 0 && is_digit(offset - 1) && is_digit(offset + 1)
 }
 
-fn each_of_folded(run: &[u8], whom: For, take: &mut impl FnMut(u64)) {
-    let (mut gram, mut hashes) = (0u64, [u64::MAX; WINDOW]);
+fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) {
+    let (mut ngram, mut hashes) = (0u64, [u64::MAX; MINIMIZER_WINDOW]);
     // The numbers of consecutive trailing bytes that are ASCII letters or `_`, and that are any ASCII
     // character.
-    let (mut plain, mut ascii) = (0usize, 0usize);
+    let (mut letter_count, mut ascii_count) = (0usize, 0usize);
     let mut last = 0;
-    for (at, byte) in run.iter().enumerate() {
-        gram = (gram << 8 | u64::from(*byte)) & 0xff_ffff_ffff;
-        ascii = if byte.is_ascii() { ascii + 1 } else { 0 };
-        plain = if byte.is_ascii_lowercase() || *byte == b'_' { plain + 1 } else { 0 };
-        if at + 1 < GRAM {
+    for (offset, byte) in run.iter().enumerate() {
+        ngram = (ngram << 8 | u64::from(*byte)) & 0xff_ffff_ffff;
+        ascii_count = if byte.is_ascii() { ascii_count + 1 } else { 0 };
+        letter_count = if byte.is_ascii_lowercase() || *byte == b'_' { letter_count + 1 } else { 0 };
+        if offset + 1 < NGRAM_LEN {
             continue;
         }
-        let hash = mix(gram);
-        hashes[at % WINDOW] = hash;
-        if plain >= GRAM {
-            take(hash);
+        let hash = mix(ngram);
+        hashes[offset % MINIMIZER_WINDOW] = hash;
+        if letter_count >= NGRAM_LEN {
+            emit(hash);
         }
-        let is_whole = at + 1 >= GRAM + WINDOW - 1;
-        if is_whole && plain < GRAM + WINDOW - 1 && (whom == For::Text || ascii >= GRAM + WINDOW - 1) {
-            let least = hashes.iter().copied().min().unwrap_or(hash);
-            if least != last {
-                take(least);
-                last = least;
+        let is_window_full = offset + 1 >= NGRAM_LEN + MINIMIZER_WINDOW - 1;
+        if is_window_full
+            && letter_count < NGRAM_LEN + MINIMIZER_WINDOW - 1
+            && (case_mode == CaseMode::Exact || ascii_count >= NGRAM_LEN + MINIMIZER_WINDOW - 1)
+        {
+            let min_hash = hashes.iter().copied().min().unwrap_or(hash);
+            if min_hash != last {
+                emit(min_hash);
+                last = min_hash;
             }
         }
     }
@@ -146,7 +155,7 @@ fn each_of_folded(run: &[u8], whom: For, take: &mut impl FnMut(u64)) {
 
 /// Replaces the two non-ASCII characters that case-fold to ASCII letters: the long s (U+017F) and the Kelvin
 /// sign (U+212A).
-fn fold_signs(run: &mut Vec<u8>) {
+fn fold_unicode_letters(run: &mut Vec<u8>) {
     let (mut from, mut to) = (0, 0);
     while from < run.len() {
         let (byte, len) = match run[from..] {
@@ -162,8 +171,8 @@ fn fold_signs(run: &mut Vec<u8>) {
 
 /// Hashes a 40-bit n-gram to 64 bits.
 #[inline]
-const fn mix(gram: u64) -> u64 {
-    let mut hash = gram.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+const fn mix(ngram: u64) -> u64 {
+    let mut hash = ngram.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     hash ^= hash >> 32;
     hash = hash.wrapping_mul(0xd6e8_feb8_6659_fd93);
     hash ^ hash >> 32

@@ -7,13 +7,13 @@
 //! 2. Line lengths: their width in bytes (one byte), and the lengths as byte planes.
 
 use tricord_model::codec::Reader;
-use tricord_model::logs::frame::{self, Frame};
+use tricord_model::logs::frame::{self, EncodedFrame};
 
-use super::header::Header;
-use super::writer::Row;
+use super::header::BlockHeader;
+use super::writer::BlockRow;
 use crate::Error;
-use crate::block::integers::{fold, unfold};
-use crate::columns::byte_planes::Planes;
+use crate::block::integers::{zigzag_decode, zigzag_encode};
+use crate::columns::byte_planes::BytePlanes;
 use crate::columns::check_version;
 use crate::columns::frame_builder::{FrameBuilder, byte_width};
 
@@ -21,34 +21,34 @@ const VERSION: u8 = 1;
 
 /// The timestamps of a block's rows.
 #[derive(Clone, Debug)]
-pub struct Heads {
+pub struct RowTimes {
     /// One timestamp per row, in nanoseconds since the Unix epoch.
     pub times: Vec<i64>,
 }
 
 /// The line lengths of a block's rows, in bytes.
 #[derive(Clone, Debug)]
-pub struct Lengths {
+pub struct LineLengths {
     content: Vec<u8>,
-    planes: Planes,
+    planes: BytePlanes,
 }
 
-impl Lengths {
+impl LineLengths {
     /// Decodes the line lengths from the `row_times` part of the block with this header.
     ///
     /// # Errors
     /// Same as [`RowTimes::read`].
-    pub fn read(header: &Header, bytes: &[u8]) -> Result<Self, Error> {
+    pub fn read(header: &BlockHeader, bytes: &[u8]) -> Result<Self, Error> {
         let input = &mut Reader::new(bytes);
         check_version(input, VERSION)?;
-        Frame::skip(input)?;
+        EncodedFrame::skip(input)?;
         let (content, mut end) = (frame::read(input)?, 1);
         let width = content.first().copied().unwrap_or_default();
-        let planes = Planes::take(&mut end, &content, header.rows(), width)?;
+        let planes = BytePlanes::locate(&mut end, &content, header.row_count(), width)?;
         if end == content.len() {
             Ok(Self { content, planes })
         } else {
-            Err(Error::corrupt("a block's lengths go on"))
+            Err(Error::corrupt("log block line lengths have trailing bytes"))
         }
     }
 
@@ -62,62 +62,62 @@ impl Lengths {
     }
 }
 
-impl Heads {
+impl RowTimes {
     /// Decodes the timestamps of the block with this header.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
-    pub fn read(header: &Header, bytes: &[u8]) -> Result<Self, Error> {
-        let packed = &mut Reader::new(bytes);
-        check_version(packed, VERSION)?;
-        let (content, rows) = (frame::read(packed)?, header.rows());
+    pub fn read(header: &BlockHeader, bytes: &[u8]) -> Result<Self, Error> {
+        let frames = &mut Reader::new(bytes);
+        check_version(frames, VERSION)?;
+        let (content, rows) = (frame::read(frames)?, header.row_count());
         let input = &mut Reader::new(&content);
         let unit = 1000i64.checked_pow(u32::from(input.u8()?));
-        let unit = unit.ok_or_else(|| Error::corrupt("a block's times have an unknown unit"))?;
+        let unit = unit.ok_or_else(|| Error::corrupt("log block timestamps have an invalid unit"))?;
         let (mut time, width) = (input.i64()?, input.u8()?);
         let mut end = 0;
-        let differences = Planes::take(&mut end, input.rest(), rows, width)?.all(input.rest());
-        let times = differences.into_iter().map(|difference| {
-            time = time.wrapping_add(unfold(difference));
+        let deltas = BytePlanes::locate(&mut end, input.rest(), rows, width)?.to_vec(input.rest());
+        let times = deltas.into_iter().map(|delta| {
+            time = time.wrapping_add(zigzag_decode(delta));
             time.wrapping_mul(unit)
         });
         if end == input.rest().len() {
             Ok(Self { times: times.collect() })
         } else {
-            Err(Error::corrupt("a block's heads go on"))
+            Err(Error::corrupt("log block timestamps have trailing bytes"))
         }
     }
 }
 
 /// Appends the timestamps and line lengths of sorted rows.
-pub(super) fn write(rows: &[Row<'_>], out: &mut Vec<u8>) {
+pub(super) fn write(rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
     let mut content = FrameBuilder::default();
-    let power = unit(rows);
+    let power = common_unit_power(rows);
     let unit = 1000i64.pow(power);
     let first = rows.first().map_or(0, |row| row.time_ns / unit);
     let mut previous = first;
-    let differences = rows.iter().map(|row| {
-        let difference = fold((row.time_ns / unit).wrapping_sub(previous));
+    let deltas = rows.iter().map(|row| {
+        let delta = zigzag_encode((row.time_ns / unit).wrapping_sub(previous));
         previous = row.time_ns / unit;
-        difference
+        delta
     });
-    let differences: Vec<u64> = differences.collect();
-    let to = &mut content.writer();
-    to.u8(power as u8);
-    to.i64(first);
-    to.u8(byte_width(&differences));
-    content.planes(&differences, byte_width(&differences));
+    let deltas: Vec<u64> = deltas.collect();
+    let writer = &mut content.writer();
+    writer.u8(power as u8);
+    writer.i64(first);
+    writer.u8(byte_width(&deltas));
+    content.push_planes(&deltas, byte_width(&deltas));
     let lengths: Vec<u64> = rows.iter().map(|row| row.line.len() as u64).collect();
-    let (mut second, width) = (FrameBuilder::default(), byte_width(&lengths));
-    second.writer().u8(width);
-    second.planes(&lengths, width);
+    let (mut lengths_frame, width) = (FrameBuilder::default(), byte_width(&lengths));
+    lengths_frame.writer().u8(width);
+    lengths_frame.push_planes(&lengths, width);
     out.push(VERSION);
     content.write(out);
-    second.write(out);
+    lengths_frame.write(out);
 }
 
 /// Returns the largest exponent, at most 3 (seconds), for which 1,000 to that power divides all timestamps.
-fn unit(rows: &[Row<'_>]) -> u32 {
+fn common_unit_power(rows: &[BlockRow<'_>]) -> u32 {
     let mut power = 3;
     for row in rows {
         while row.time_ns % 1000i64.pow(power) != 0 {

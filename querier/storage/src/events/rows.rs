@@ -3,19 +3,19 @@
 use tricord_model::LogRow;
 use tricord_model::codec::Reader;
 
-use super::{Header, Heads, Lines};
+use super::{BlockHeader, LineReader, RowTimes};
 use crate::Error;
-use crate::columns::metadata::{Metadata, Values};
+use crate::columns::metadata::{MetadataBuffer, MetadataReader};
 
-impl<'a> Metadata<'a> {
+impl<'a> MetadataReader<'a> {
     /// Opens the metadata of the block with this header.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the metadata is corrupt or belongs to another block.
-    pub fn read(header: &Header, texts: &'a [u8]) -> Result<Self, Error> {
+    pub fn read(header: &BlockHeader, texts: &'a [u8]) -> Result<Self, Error> {
         let input = &mut Reader::new(texts);
         input.bytes()?;
-        Self::open(input, header.rows())
+        Self::open(input, header.row_count())
     }
 }
 
@@ -23,29 +23,33 @@ impl<'a> Metadata<'a> {
 ///
 /// # Errors
 /// [`Error::Corrupt`] if the block is corrupt, or the error that `visit` returns.
-pub fn each_row(
-    header: &Header,
-    heads: &Heads,
+pub fn for_each_row(
+    header: &BlockHeader,
+    row_times: &RowTimes,
     texts: &[u8],
-    take: &mut dyn FnMut(usize, &LogRow<'_>) -> Result<(), Error>,
+    visit: &mut dyn FnMut(usize, &LogRow<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (mut lines, mut metadata) = (Lines::read(header, texts)?, Metadata::read(header, texts)?);
-    let (mut line, mut values, names) = (Vec::new(), Values::default(), metadata.names(|_| true));
-    for (number, stream) in header.streams.iter().enumerate() {
-        lines.enter(stream.rows.clone());
-        metadata.enter(stream.rows.clone());
-        for at in stream.rows.clone() {
-            let time_ns = heads.times[at];
+    let (mut lines, mut metadata) = (LineReader::read(header, texts)?, MetadataReader::read(header, texts)?);
+    let (mut line, mut values, names) =
+        (Vec::new(), MetadataBuffer::default(), metadata.select_names(|_| true));
+    for (stream_index, stream) in header.streams.iter().enumerate() {
+        lines.seek(stream.rows.clone());
+        metadata.seek(stream.rows.clone());
+        for row in stream.rows.clone() {
+            let time_ns = row_times.times[row];
             line.clear();
-            lines.append(at, time_ns, &mut line)?;
-            metadata.load(at, &names, &mut values)?;
-            take(number, &LogRow { time_ns, line: text(&line)?, metadata: &metadata.pairs(&values)? })?;
+            lines.append_line(row, time_ns, &mut line)?;
+            metadata.load(row, &names, &mut values)?;
+            visit(
+                stream_index,
+                &LogRow { time_ns, line: line_as_str(&line)?, metadata: &metadata.pairs(&values)? },
+            )?;
         }
     }
     Ok(())
 }
 
 /// Validates that a reconstructed line is UTF-8.
-pub(crate) fn text(line: &[u8]) -> Result<&str, Error> {
-    std::str::from_utf8(line).map_err(|_| Error::corrupt("a line of a block is not UTF-8"))
+pub(crate) fn line_as_str(line: &[u8]) -> Result<&str, Error> {
+    std::str::from_utf8(line).map_err(|_| Error::corrupt("log line is not valid UTF-8"))
 }

@@ -11,330 +11,347 @@
 use std::collections::HashMap;
 
 use memchr::memmem;
-use tricord_logql::pipeline::LineTest;
+use tricord_logql::pipeline::CompiledLineFilter;
 
-use super::lines::Lines;
-use super::words::MARK;
+use super::lines::LineReader;
+use super::words::PLACEHOLDER;
 use crate::Error;
-use crate::columns::ascii::is_word;
-use crate::columns::decode::Content;
+use crate::columns::ascii::is_word_byte;
+use crate::columns::decode::ColumnContent;
 
 /// Longer literals are truncated to this length, because the match state is a `u128`.
-const MAX_BYTES: usize = u128::BITS as usize;
+const MAX_LITERAL_BYTES: usize = u128::BITS as usize;
 /// Larger columns are not scanned. They are assumed to contain every byte that a token can contain.
-const MAX_SCANNED: usize = 4 << 10;
+const MAX_SCANNED_BYTES: usize = 4 << 10;
 /// The bytes other than letters and digits that occur in UUID and timestamp tokens.
-const SIGNS: &[u8] = b"-+:., ";
+const TOKEN_PUNCTUATION: &[u8] = b"-+:., ";
 /// The two non-ASCII characters that case-fold to ASCII letters: the long s and the Kelvin sign.
-const LETTERS: [&str; 2] = ["\u{17f}", "\u{212a}"];
+const ASCII_FOLDING_CHARS: [&str; 2] = ["\u{17f}", "\u{212a}"];
 
 /// The line filters of a query. A line matches if it passes all of them.
 #[derive(Clone, Debug, Default)]
-pub struct Search {
-    tests: Vec<Test>,
+pub struct LineFilters {
+    filters: Vec<PreparedFilter>,
 }
 
 #[derive(Clone, Debug)]
-struct Test {
-    test: LineTest,
+struct PreparedFilter {
+    filter: CompiledLineFilter,
     /// The filter's pattern can match a line only if the line contains one of these literals. Empty if no
     /// literals are known.
-    texts: Vec<Text>,
+    literals: Vec<SearchLiteral>,
 }
 
 /// A search string, prepared for Shift-And matching.
 #[derive(Clone, Debug)]
-struct Text {
-    text: Vec<u8>,
+struct SearchLiteral {
+    bytes: Vec<u8>,
     ignore_case: bool,
     /// For each byte value, a bit mask of the positions at which it occurs in the literal.
-    places: Vec<u128>,
+    byte_masks: Vec<u128>,
     /// Whether the filter's pattern matches every line that contains the literal.
-    is_enough: bool,
+    is_sufficient: bool,
 }
 
 /// The result of matching the filters against a template.
 #[derive(Clone, Debug)]
-enum Known {
+enum TemplateMatch {
     /// All lines of the template have this result.
-    All(Passes),
+    Uniform(MatchResult),
     /// A line contains the query's only literal if and only if one of its tokens in these columns does.
-    Words(Vec<u32>),
+    DependsOnTokens(Vec<u32>),
 }
 
 /// Whether a line passes the filters, as far as its template and tokens determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passes {
+pub(crate) enum MatchResult {
     Yes,
     No,
     /// The line must be reconstructed and tested.
-    Perhaps,
+    Maybe,
 }
 
-impl Search {
+impl LineFilters {
     /// Prepares the filters for matching against templates.
     #[must_use]
-    pub fn new(tests: Vec<LineTest>) -> Self {
-        let prepared = tests.into_iter().map(|test| {
-            let texts = test.literals().map(|found| {
-                let text = |text: &String| Text::new(text, found.ignore_case, found.is_enough);
-                found.any.iter().map(text).collect()
+    pub fn new(filters: Vec<CompiledLineFilter>) -> Self {
+        let prepared = filters.into_iter().map(|filter| {
+            let literals = filter.literals().map(|extracted| {
+                let text =
+                    |text: &String| SearchLiteral::new(text, extracted.ignore_case, extracted.is_exact);
+                extracted.alternatives.iter().map(text).collect()
             });
-            Test { texts: texts.unwrap_or_default(), test }
+            PreparedFilter { literals: literals.unwrap_or_default(), filter }
         });
-        Self { tests: prepared.collect() }
+        Self { filters: prepared.collect() }
     }
 
     /// Returns whether there are no filters, so that every line matches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.tests.is_empty()
+        self.filters.is_empty()
     }
 
     /// Returns whether a line passes all filters.
     #[must_use]
-    pub fn passes(&self, line: &str) -> bool {
-        self.tests.iter().all(|test| test.test.passes(line))
+    pub fn matches(&self, line: &str) -> bool {
+        self.filters.iter().all(|filter| filter.filter.matches(line))
     }
 }
 
-impl Text {
-    fn new(text: &str, ignore_case: bool, is_enough: bool) -> Self {
-        let text = &text.as_bytes()[..text.len().min(MAX_BYTES)];
-        let mut places = vec![0u128; 256];
-        for (at, byte) in text.iter().enumerate() {
-            places[usize::from(*byte)] |= 1 << at;
+impl SearchLiteral {
+    fn new(text: &str, ignore_case: bool, is_sufficient: bool) -> Self {
+        let text = &text.as_bytes()[..text.len().min(MAX_LITERAL_BYTES)];
+        let mut byte_masks = vec![0u128; 256];
+        for (offset, byte) in text.iter().enumerate() {
+            byte_masks[usize::from(*byte)] |= 1 << offset;
             if ignore_case {
-                places[usize::from(byte.to_ascii_lowercase())] |= 1 << at;
-                places[usize::from(byte.to_ascii_uppercase())] |= 1 << at;
+                byte_masks[usize::from(byte.to_ascii_lowercase())] |= 1 << offset;
+                byte_masks[usize::from(byte.to_ascii_uppercase())] |= 1 << offset;
             }
         }
-        let is_enough = is_enough && text.len() < MAX_BYTES;
-        Self { text: text.to_vec(), ignore_case, places, is_enough }
+        let is_sufficient = is_sufficient && text.len() < MAX_LITERAL_BYTES;
+        Self { bytes: text.to_vec(), ignore_case, byte_masks, is_sufficient }
     }
 
-    fn end(&self) -> u128 {
-        1 << (self.text.len().max(1) - 1)
+    fn accept_bit(&self) -> u128 {
+        1 << (self.bytes.len().max(1) - 1)
     }
 
-    fn is_in(&self, text: &[u8]) -> bool {
+    fn occurs_in(&self, haystack: &[u8]) -> bool {
         if !self.ignore_case {
-            return memmem::find(text, &self.text).is_some();
+            return memmem::find(haystack, &self.bytes).is_some();
         }
-        let mut begun = 0u128;
-        text.iter().any(|byte| {
-            begun = (begun << 1 | 1) & self.places[usize::from(*byte)];
-            begun & self.end() != 0
+        let mut state = 0u128;
+        haystack.iter().any(|byte| {
+            state = (state << 1 | 1) & self.byte_masks[usize::from(*byte)];
+            state & self.accept_bit() != 0
         })
     }
 
     /// Determines which parts of the literal a column can contain. `is_verbatim` is set if the column holds
     /// entire lines.
-    fn word(&self, content: &Content<'_>, is_any: bool) -> Word {
-        let all = |bytes: &[u8]| bytes.iter().fold(0, |all, byte| all | self.places[usize::from(*byte)]);
-        let [text, ..] = content.texts;
-        let mut places = all(content.other);
-        if is_any {
-            places = u128::MAX;
-        } else if text.len() > MAX_SCANNED {
-            places |= all(SIGNS)
+    fn column_match(&self, content: &ColumnContent<'_>, is_verbatim: bool) -> ColumnMatch {
+        let all = |bytes: &[u8]| bytes.iter().fold(0, |all, byte| all | self.byte_masks[usize::from(*byte)]);
+        let [text, ..] = content.strings;
+        let mut mask = all(content.alphabet);
+        if is_verbatim {
+            mask = u128::MAX;
+        } else if text.len() > MAX_SCANNED_BYTES {
+            mask |= all(TOKEN_PUNCTUATION)
                 | (0..=u8::MAX)
-                    .filter(|byte| is_word(*byte))
-                    .fold(0, |places, byte| places | self.places[usize::from(byte)]);
+                    .filter(|byte| is_word_byte(*byte))
+                    .fold(0, |mask, byte| mask | self.byte_masks[usize::from(byte)]);
         } else {
-            places |= all(text);
+            mask |= all(text);
         }
-        places |= content.texts[1..].iter().fold(0, |places, text| places | all(text));
+        mask |= content.strings[1..].iter().fold(0, |mask, text| mask | all(text));
         // Encoded numbers, IDs and timestamps are not inspected individually, so they may always contain the
         // literal.
-        let may_have = !content.other.is_empty() || content.texts.iter().any(|text| self.is_in(text));
-        Word { places, may_have }
+        let may_contain =
+            !content.alphabet.is_empty() || content.strings.iter().any(|text| self.occurs_in(text));
+        ColumnMatch { mask, may_contain }
     }
 }
 
 /// The parts of a literal that the tokens of a column can contain.
 #[derive(Clone, Copy, Debug)]
-struct Word {
+struct ColumnMatch {
     /// A bit mask of the literal's positions whose byte occurs in the column.
-    places: u128,
+    mask: u128,
     /// Whether a single token may contain the entire literal.
-    may_have: bool,
+    may_contain: bool,
 }
 
-type Kinds = HashMap<(u32, u16), bool, foldhash::fast::RandomState>;
+type TokenMatchCache = HashMap<(u32, u16), bool, foldhash::fast::RandomState>;
 
 /// Matches line filters against the rows of one block, and caches intermediate results.
-pub(crate) struct Searcher<'s> {
-    search: &'s Search,
+pub(crate) struct BlockMatcher<'s> {
+    line_filters: &'s LineFilters,
     /// Indexed by template.
-    known: Vec<Option<Known>>,
+    template_matches: Vec<Option<TemplateMatch>>,
     /// Indexed by literal and then by column.
-    words: Vec<Vec<Option<Word>>>,
+    column_matches: Vec<Vec<Option<ColumnMatch>>>,
     /// Whether a token contains the query's only literal, keyed by column and value code.
-    kinds: Kinds,
-    word: Vec<u8>,
+    token_matches: TokenMatchCache,
+    token: Vec<u8>,
 }
 
-impl<'s> Searcher<'s> {
-    pub(crate) fn new(search: &'s Search) -> Self {
-        let (known, words, kinds) = (Vec::new(), Vec::new(), HashMap::default());
-        Self { search, known, words, kinds, word: Vec::new() }
+impl<'s> BlockMatcher<'s> {
+    pub(crate) fn new(line_filters: &'s LineFilters) -> Self {
+        let (template_matches, column_matches, token_matches) = (Vec::new(), Vec::new(), HashMap::default());
+        Self { line_filters, template_matches, column_matches, token_matches, token: Vec::new() }
     }
 
     /// Matches a row without reconstructing its line. `time_ns` must be the row's timestamp.
     #[inline]
-    pub(crate) fn passes(
+    pub(crate) fn match_row(
         &mut self,
-        lines: &mut Lines<'_>,
+        lines: &mut LineReader<'_>,
         row: usize,
         time_ns: i64,
-    ) -> Result<Passes, Error> {
-        if self.search.is_empty() {
-            return Ok(Passes::Yes);
+    ) -> Result<MatchResult, Error> {
+        if self.line_filters.is_empty() {
+            return Ok(MatchResult::Yes);
         }
-        let template = lines.places.kind(row);
-        if self.known.get(template).is_none_or(Option::is_none) {
-            self.known.resize(lines.templates(), None);
-            self.known[template] = Some(self.look(lines, template)?);
+        let template = lines.row_index.shape(row);
+        if self.template_matches.get(template).is_none_or(Option::is_none) {
+            self.template_matches.resize(lines.template_count(), None);
+            self.template_matches[template] = Some(self.match_template(lines, template)?);
         }
-        match &self.known[template] {
-            Some(Known::All(passes)) => Ok(*passes),
-            Some(Known::Words(columns)) => {
-                let [test] = &self.search.tests[..] else { return Ok(Passes::Perhaps) };
-                let has = has_in_words(
+        match &self.template_matches[template] {
+            Some(TemplateMatch::Uniform(result)) => Ok(*result),
+            Some(TemplateMatch::DependsOnTokens(columns)) => {
+                let [filter] = &self.line_filters.filters[..] else { return Ok(MatchResult::Maybe) };
+                let contains = any_token_contains(
                     lines,
                     (row, time_ns),
                     columns,
-                    &test.texts,
-                    (&mut self.kinds, &mut self.word),
+                    &filter.literals,
+                    (&mut self.token_matches, &mut self.token),
                 )?;
-                Ok(if has == test.test.passes_with_it() { Passes::Yes } else { Passes::No })
+                Ok(if contains == filter.filter.is_positive() { MatchResult::Yes } else { MatchResult::No })
             }
-            None => Ok(Passes::Perhaps),
+            None => Ok(MatchResult::Maybe),
         }
     }
 
-    fn look(&mut self, lines: &mut Lines<'_>, template: usize) -> Result<Known, Error> {
-        let is_only = matches!(&self.search.tests[..], [Test { texts, .. }] if texts.len() == 1);
-        let (mut all, mut number) = (Passes::Yes, 0);
-        for test in &self.search.tests {
-            let mut found = if test.texts.is_empty() { Passes::Perhaps } else { Passes::No };
-            for text in &test.texts {
+    fn match_template(
+        &mut self,
+        lines: &mut LineReader<'_>,
+        template: usize,
+    ) -> Result<TemplateMatch, Error> {
+        let is_single_literal = matches!(&self.line_filters.filters[..], [PreparedFilter { literals, .. }] if literals.len() == 1);
+        let (mut combined, mut literal_index) = (MatchResult::Yes, 0);
+        for filter in &self.line_filters.filters {
+            let mut found = if filter.literals.is_empty() { MatchResult::Maybe } else { MatchResult::No };
+            for literal in &filter.literals {
                 let mut columns = Vec::new();
-                let has = self.find(lines, template, text, number, &mut columns)?;
-                if is_only && text.is_enough && has == Passes::Perhaps && !columns.is_empty() {
-                    return Ok(Known::Words(columns));
+                let contains = self.find_literal(lines, template, literal, literal_index, &mut columns)?;
+                if is_single_literal
+                    && literal.is_sufficient
+                    && contains == MatchResult::Maybe
+                    && !columns.is_empty()
+                {
+                    return Ok(TemplateMatch::DependsOnTokens(columns));
                 }
-                match has {
-                    Passes::Yes => found = Passes::Yes,
-                    Passes::Perhaps if found == Passes::No => found = Passes::Perhaps,
+                match contains {
+                    MatchResult::Yes => found = MatchResult::Yes,
+                    MatchResult::Maybe if found == MatchResult::No => found = MatchResult::Maybe,
                     _ => {}
                 }
-                number += 1;
+                literal_index += 1;
             }
-            let passes = match (found, test.test.passes_with_it()) {
-                (Passes::Perhaps, _) => Passes::Perhaps,
+            let result = match (found, filter.filter.is_positive()) {
+                (MatchResult::Maybe, _) => MatchResult::Maybe,
                 (found, true) => found,
-                (Passes::Yes, false) => Passes::No,
-                (Passes::No, false) => Passes::Yes,
+                (MatchResult::Yes, false) => MatchResult::No,
+                (MatchResult::No, false) => MatchResult::Yes,
             };
-            match passes {
-                Passes::No => return Ok(Known::All(Passes::No)),
-                Passes::Perhaps => all = Passes::Perhaps,
-                Passes::Yes => {}
+            match result {
+                MatchResult::No => return Ok(TemplateMatch::Uniform(MatchResult::No)),
+                MatchResult::Maybe => combined = MatchResult::Maybe,
+                MatchResult::Yes => {}
             }
         }
-        Ok(Known::All(all))
+        Ok(TemplateMatch::Uniform(combined))
     }
 
     /// Determines whether the lines of a template contain a literal. If the literal can occur only within
     /// single tokens, adds their columns to `token_columns`.
-    fn find(
+    fn find_literal(
         &mut self,
-        lines: &mut Lines<'_>,
+        lines: &mut LineReader<'_>,
         template: usize,
-        text: &Text,
-        number: usize,
-        in_words: &mut Vec<u32>,
-    ) -> Result<Passes, Error> {
-        let is_there = |template| memmem::find(template, &text.text).is_some();
+        literal: &SearchLiteral,
+        literal_index: usize,
+        token_columns: &mut Vec<u32>,
+    ) -> Result<MatchResult, Error> {
+        let is_in_template = |template| memmem::find(template, &literal.bytes).is_some();
         // A literal that contains the placeholder byte must not match a placeholder.
-        let is_plain = text.is_enough && !text.ignore_case && !text.text.contains(&(MARK as u8));
-        if is_plain && is_there(lines.template(template)) {
-            return Ok(Passes::Yes);
+        let is_plain =
+            literal.is_sufficient && !literal.ignore_case && !literal.bytes.contains(&(PLACEHOLDER as u8));
+        if is_plain && is_in_template(lines.template(template)) {
+            return Ok(MatchResult::Yes);
         }
-        lines.open()?;
-        let Some(values) = &lines.columns else { return Ok(Passes::Perhaps) };
+        lines.open_columns()?;
+        let Some(values) = &lines.columns else { return Ok(MatchResult::Maybe) };
         let line = lines.template(template);
-        let has = |letter: &&str| memmem::find(line, letter.as_bytes()).is_some();
-        if text.ignore_case && (template == 0 || LETTERS.iter().any(has)) {
-            return Ok(Passes::Perhaps);
+        let contains = |letter: &&str| memmem::find(line, letter.as_bytes()).is_some();
+        if literal.ignore_case && (template == 0 || ASCII_FOLDING_CHARS.iter().any(contains)) {
+            return Ok(MatchResult::Maybe);
         }
-        if self.words.len() <= number {
-            self.words.resize(number + 1, Vec::new());
+        if self.column_matches.len() <= literal_index {
+            self.column_matches.resize(literal_index + 1, Vec::new());
         }
-        let words = &mut self.words[number];
-        let mut columns = lines.places.columns(template).iter();
+        let column_matches = &mut self.column_matches[literal_index];
+        let mut columns = lines.row_index.columns(template).iter();
         // The prefixes of the literal that end here: `constant_state` uses only constant text, and `state`
         // also uses tokens.
-        let (mut fixed, mut begun, mut is_across) = (0u128, 0u128, false);
+        let (mut constant_state, mut state, mut crosses_token_boundary) = (0u128, 0u128, false);
         for byte in line.iter().copied() {
-            if byte != MARK as u8 {
-                let places = text.places[usize::from(byte)];
-                fixed = (fixed << 1 | 1) & places;
-                begun = (begun << 1 | 1) & places;
-                if fixed & text.end() != 0 {
-                    return Ok(if text.is_enough { Passes::Yes } else { Passes::Perhaps });
+            if byte != PLACEHOLDER as u8 {
+                let mask = literal.byte_masks[usize::from(byte)];
+                constant_state = (constant_state << 1 | 1) & mask;
+                state = (state << 1 | 1) & mask;
+                if constant_state & literal.accept_bit() != 0 {
+                    return Ok(if literal.is_sufficient { MatchResult::Yes } else { MatchResult::Maybe });
                 }
             } else if let Some(column) = columns.next() {
-                let at = *column as usize;
-                words.resize(words.len().max(at + 1), None);
-                let word = match words[at] {
-                    Some(word) => word,
-                    None => *words[at].insert(text.word(&values.content(*column)?, template == 0)),
+                let column_index = *column as usize;
+                column_matches.resize(column_matches.len().max(column_index + 1), None);
+                let column_match = match column_matches[column_index] {
+                    Some(column_match) => column_match,
+                    None => *column_matches[column_index]
+                        .insert(literal.column_match(&values.content(*column)?, template == 0)),
                 };
-                let carried = through(begun << 1, word.places);
-                let new = through(1, word.places);
-                is_across |= carried & text.end() != 0;
-                if new & text.end() != 0 && word.may_have && !in_words.contains(column) {
-                    in_words.push(*column);
+                let carried = advance_through_token(state << 1, column_match.mask);
+                let started = advance_through_token(1, column_match.mask);
+                crosses_token_boundary |= carried & literal.accept_bit() != 0;
+                if started & literal.accept_bit() != 0
+                    && column_match.may_contain
+                    && !token_columns.contains(column)
+                {
+                    token_columns.push(*column);
                 }
-                (fixed, begun) = (0, carried | new);
+                (constant_state, state) = (0, carried | started);
             }
-            is_across |= begun & text.end() != 0 && byte != MARK as u8;
+            crosses_token_boundary |= state & literal.accept_bit() != 0 && byte != PLACEHOLDER as u8;
         }
-        let may_have = is_across || !in_words.is_empty();
-        if is_across {
-            in_words.clear();
+        let may_contain = crosses_token_boundary || !token_columns.is_empty();
+        if crosses_token_boundary {
+            token_columns.clear();
         }
-        Ok(if may_have { Passes::Perhaps } else { Passes::No })
+        Ok(if may_contain { MatchResult::Maybe } else { MatchResult::No })
     }
 }
 
 /// Returns whether any of a row's tokens in `columns` contains one of the literals.
-fn has_in_words(
-    lines: &mut Lines<'_>,
+fn any_token_contains(
+    lines: &mut LineReader<'_>,
     (row, time_ns): (usize, i64),
     columns: &[u32],
-    texts: &[Text],
-    (kinds, word): (&mut Kinds, &mut Vec<u8>),
+    literals: &[SearchLiteral],
+    (token_matches, token): (&mut TokenMatchCache, &mut Vec<u8>),
 ) -> Result<bool, Error> {
     let Some(values) = &mut lines.columns else { return Ok(true) };
-    for (column, place) in lines.places.of(row).filter(|(column, _)| columns.contains(column)) {
-        let kind = values.kind(column, place)?;
-        if let Some(known) = kind.and_then(|kind| kinds.get(&(column, kind))) {
-            if *known {
+    for (column, position) in
+        lines.row_index.row_positions(row).filter(|(column, _)| columns.contains(column))
+    {
+        let code = values.value_code(column, position)?;
+        if let Some(cached) = code.and_then(|code| token_matches.get(&(column, code))) {
+            if *cached {
                 return Ok(true);
             }
             continue;
         }
-        word.clear();
-        values.write(column, place, time_ns, word)?;
-        let has = texts.iter().any(|text| text.is_in(word));
-        if let Some(kind) = kind {
-            kinds.insert((column, kind), has);
+        token.clear();
+        values.append_value(column, position, time_ns, token)?;
+        let contains = literals.iter().any(|literal| literal.occurs_in(token));
+        if let Some(code) = code {
+            token_matches.insert((column, code), contains);
         }
-        if has {
+        if contains {
             return Ok(true);
         }
     }
@@ -343,11 +360,11 @@ fn has_in_words(
 
 /// Returns all literal prefixes that can end inside a token, starting from `initial`. `mask` has the
 /// literal's positions that the token's bytes can match.
-fn through(first: u128, places: u128) -> u128 {
-    let (mut all, mut step) = (0, first & places);
-    while step & !all != 0 {
-        all |= step;
-        step = step << 1 & places;
+fn advance_through_token(initial: u128, mask: u128) -> u128 {
+    let (mut reachable, mut frontier) = (0, initial & mask);
+    while frontier & !reachable != 0 {
+        reachable |= frontier;
+        frontier = frontier << 1 & mask;
     }
-    all
+    reachable
 }

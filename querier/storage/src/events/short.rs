@@ -6,205 +6,220 @@ use std::sync::Arc;
 
 use memchr::memchr;
 use smallvec::SmallVec;
-use tricord_logql::pipeline::{Amount, Short, Shortener, Weighed};
+use tricord_logql::pipeline::{LineProjector, NumericLabel, NumericMatch, ProjectedLine};
 
-use super::lines::Lines;
+use super::lines::LineReader;
 use crate::Error;
-use crate::columns::decode::Content;
+use crate::columns::decode::ColumnContent;
 
 /// The maximum number of templates that a query caches across blocks. The cache is cleared when it is full.
-const MAX_KNOWN: usize = 1 << 14;
+const MAX_CACHED_TEMPLATES: usize = 1 << 14;
 
-type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
+type FastHashMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Cache of projected templates, shared by all blocks of a query.
 #[derive(Default)]
-pub(crate) struct Shorts<'q> {
-    shortener: Option<&'q Shortener>,
-    known: Map<Box<[u8]>, Option<Line>>,
+pub(crate) struct ProjectionCache<'q> {
+    projector: Option<&'q LineProjector>,
+    by_template: FastHashMap<Box<[u8]>, Option<ProjectedTemplate>>,
     /// The ID of each distinct projected text. Many templates project to the same text.
-    texts: Map<String, u32>,
+    text_ids: FastHashMap<String, u32>,
 }
 
 /// A projected template and the ID of its text.
 #[derive(Clone, Debug)]
-struct Line(Arc<Short>, u32);
+struct ProjectedTemplate(Arc<ProjectedLine>, u32);
 
-impl<'q> Shorts<'q> {
-    pub(crate) fn new(shortener: Option<&'q Shortener>) -> Self {
-        Self { shortener, ..Self::default() }
+impl<'q> ProjectionCache<'q> {
+    pub(crate) fn new(projector: Option<&'q LineProjector>) -> Self {
+        Self { projector, ..Self::default() }
     }
 
-    fn find(&mut self, template: &[u8]) -> Option<Line> {
-        if let Some(known) = self.known.get(template) {
-            return known.clone();
+    fn project(&mut self, template: &[u8]) -> Option<ProjectedTemplate> {
+        if let Some(cached) = self.by_template.get(template) {
+            return cached.clone();
         }
-        if self.known.len() >= MAX_KNOWN {
-            self.known.clear();
+        if self.by_template.len() >= MAX_CACHED_TEMPLATES {
+            self.by_template.clear();
         }
-        let short = std::str::from_utf8(template).ok().and_then(|text| self.shortener?.shorten(text));
-        let line = short.map(|short| {
-            let next = self.texts.len() as u32;
-            let number = *self.texts.entry(short.text.clone()).or_insert(next);
-            Line(Arc::new(short), number)
+        let projection = std::str::from_utf8(template).ok().and_then(|text| self.projector?.project(text));
+        let projected = projection.map(|projection| {
+            let next_id = self.text_ids.len() as u32;
+            let text_id = *self.text_ids.entry(projection.text.clone()).or_insert(next_id);
+            ProjectedTemplate(Arc::new(projection), text_id)
         });
-        self.known.insert(template.into(), line.clone());
-        line
+        self.by_template.insert(template.into(), projected.clone());
+        projected
     }
 }
 
 /// The projections of one block's templates.
 #[derive(Default)]
-pub(crate) struct BlockShorts {
+pub(crate) struct BlockProjection {
     /// Indexed by template. `None` means not yet computed, and `Some(None)` means that the entire line must
     /// be read.
-    lines: Vec<Option<Option<Line>>>,
+    by_template: Vec<Option<Option<ProjectedTemplate>>>,
     /// The run key for each combination of metadata code, text ID and token codes.
-    kinds: Map<SmallVec<[u64; 6]>, u64>,
-    text: Vec<u8>,
+    run_keys: FastHashMap<SmallVec<[u64; 6]>, u64>,
+    buffer: Vec<u8>,
 }
 
-impl BlockShorts {
+impl BlockProjection {
     /// Appends a row's projected line to `out`. Returns `false` if the row's template has no projection.
-    pub(crate) fn append(
+    pub(crate) fn append_line(
         &mut self,
-        shorts: &mut Shorts<'_>,
-        lines: &mut Lines<'_>,
+        cache: &mut ProjectionCache<'_>,
+        lines: &mut LineReader<'_>,
         (row, time_ns): (usize, i64),
-        to: &mut Vec<u8>,
+        out: &mut Vec<u8>,
     ) -> Result<bool, Error> {
-        let Some(Line(short, _)) = self.find(shorts, lines, row)? else { return Ok(false) };
-        lines.append_words(row, time_ns, (&short.text, &short.words), to)?;
+        let Some(ProjectedTemplate(projection, _)) = self.projection_for_row(cache, lines, row)? else {
+            return Ok(false);
+        };
+        lines.append_tokens(row, time_ns, (&projection.text, &projection.word_indexes), out)?;
         Ok(true)
     }
 
     /// Extracts and evaluates the numeric label that the query unwraps or compares. Returns `None` if that
     /// requires the entire line.
-    pub(crate) fn weigh(
+    pub(crate) fn evaluate_number(
         &mut self,
-        shorts: &mut Shorts<'_>,
-        lines: &mut Lines<'_>,
+        cache: &mut ProjectionCache<'_>,
+        lines: &mut LineReader<'_>,
         (row, time_ns): (usize, i64),
-        amount: &Amount,
-    ) -> Result<Option<Weighed>, Error> {
-        let mut text = std::mem::take(&mut self.text);
+        amount: &NumericLabel,
+    ) -> Result<Option<NumericMatch>, Error> {
+        let mut text = std::mem::take(&mut self.buffer);
         text.clear();
-        let found = self.find(shorts, lines, row)?.and_then(|Line(short, _)| short.amount.as_ref());
-        let weighed = match found {
-            Some(found) => {
-                lines.append_words(row, time_ns, (&found.text, &found.words), &mut text)?;
-                std::str::from_utf8(&text).ok().and_then(|text| amount.weigh(text))
+        let number_text = self
+            .projection_for_row(cache, lines, row)?
+            .and_then(|ProjectedTemplate(projection, _)| projection.amount.as_ref());
+        let outcome = match number_text {
+            Some(number_text) => {
+                lines.append_tokens(
+                    row,
+                    time_ns,
+                    (&number_text.text, &number_text.word_indexes),
+                    &mut text,
+                )?;
+                std::str::from_utf8(&text).ok().and_then(|text| amount.evaluate(text))
             }
             None => None,
         };
-        self.text = text;
-        Ok(weighed)
+        self.buffer = text;
+        Ok(outcome)
     }
 
     /// Returns a key that rows share if they have the same projected line and the same `metadata_code`, or
     /// `None` if that cannot be determined without building the line. If `is_number_evaluated` is set, the
     /// rows may differ in the numeric label.
-    pub(crate) fn kind(
+    pub(crate) fn run_key(
         &mut self,
-        shorts: &mut Shorts<'_>,
-        lines: &mut Lines<'_>,
+        cache: &mut ProjectionCache<'_>,
+        lines: &mut LineReader<'_>,
         row: usize,
-        (metadata, is_weighed): (u64, bool),
+        (metadata_code, is_number_evaluated): (u64, bool),
     ) -> Result<Option<u64>, Error> {
-        let Some(Line(short, number)) = self.find(shorts, lines, row)? else { return Ok(None) };
-        let mut kind: SmallVec<[u64; 6]> = SmallVec::from_slice(&[metadata, u64::from(*number)]);
-        let without = short.amount.as_ref().filter(|_| is_weighed).map_or(&[][..], |amount| &amount.words);
-        if !lines.kinds(row, (short, without), &mut kind)? {
+        let Some(ProjectedTemplate(projection, text_id)) = self.projection_for_row(cache, lines, row)? else {
+            return Ok(None);
+        };
+        let mut codes: SmallVec<[u64; 6]> = SmallVec::from_slice(&[metadata_code, u64::from(*text_id)]);
+        let excluded = projection
+            .amount
+            .as_ref()
+            .filter(|_| is_number_evaluated)
+            .map_or(&[][..], |amount| &amount.word_indexes);
+        if !lines.append_token_codes(row, (projection, excluded), &mut codes)? {
             return Ok(None);
         }
-        let next = self.kinds.len() as u64;
-        Ok(Some(*self.kinds.entry(kind).or_insert(next)))
+        let next_id = self.run_keys.len() as u64;
+        Ok(Some(*self.run_keys.entry(codes).or_insert(next_id)))
     }
 
-    fn find(
+    fn projection_for_row(
         &mut self,
-        shorts: &mut Shorts<'_>,
-        lines: &mut Lines<'_>,
+        cache: &mut ProjectionCache<'_>,
+        lines: &mut LineReader<'_>,
         row: usize,
-    ) -> Result<Option<&Line>, Error> {
-        if shorts.shortener.is_none() {
+    ) -> Result<Option<&ProjectedTemplate>, Error> {
+        if cache.projector.is_none() {
             return Ok(None);
         }
-        let template = lines.places.kind(row);
-        if self.lines.get(template).is_none_or(Option::is_none) {
-            self.lines.resize(lines.templates(), None);
-            let found = if template == 0 { None } else { shorts.find(lines.template(template)) };
-            let line = match found {
-                Some(line) if lines.allows(template, &line.0)? => Some(line),
+        let template = lines.row_index.shape(row);
+        if self.by_template.get(template).is_none_or(Option::is_none) {
+            self.by_template.resize(lines.template_count(), None);
+            let candidate = if template == 0 { None } else { cache.project(lines.template(template)) };
+            let projected = match candidate {
+                Some(projected) if lines.supports_projection(template, &projected.0)? => Some(projected),
                 _ => None,
             };
-            self.lines[template] = Some(line);
+            self.by_template[template] = Some(projected);
         }
-        Ok(self.lines[template].as_ref().and_then(Option::as_ref))
+        Ok(self.by_template[template].as_ref().and_then(Option::as_ref))
     }
 }
 
-impl Lines<'_> {
+impl LineReader<'_> {
     /// Returns whether the template's columns meet the projection's requirements: some must have only digits,
     /// and some no spaces.
-    fn allows(&mut self, template: usize, short: &Short) -> Result<bool, Error> {
-        self.open()?;
+    fn supports_projection(&mut self, template: usize, projection: &ProjectedLine) -> Result<bool, Error> {
+        self.open_columns()?;
         let Some(values) = &self.columns else { return Ok(false) };
-        let columns = self.places.columns(template);
-        let all = |words: &[usize], is_right: fn(&Content<'_>) -> bool| {
-            let content = |word: &usize| values.content(*columns.get(*word)?).ok();
-            words.iter().all(|word| content(word).is_some_and(|content| is_right(&content)))
+        let columns = self.row_index.columns(template);
+        let all = |tokens: &[usize], predicate: fn(&ColumnContent<'_>) -> bool| {
+            let content = |token: &usize| values.content(*columns.get(*token)?).ok();
+            tokens.iter().all(|token| content(token).is_some_and(|content| predicate(&content)))
         };
-        let are_digits = |content: &Content<'_>| {
-            let [text, before, behind] = content.texts;
+        let has_only_digits = |content: &ColumnContent<'_>| {
+            let [text, prefix, suffix] = content.strings;
             let is_digits = |text: &[u8]| text.iter().all(u8::is_ascii_digit);
-            is_digits(content.other) && is_digits(before) && is_digits(behind) && is_digits(text)
+            is_digits(content.alphabet) && is_digits(prefix) && is_digits(suffix) && is_digits(text)
         };
-        let are_solid = |content: &Content<'_>| {
-            memchr(b' ', content.other).is_none()
-                && content.texts.iter().all(|text| memchr(b' ', text).is_none())
+        let has_no_spaces = |content: &ColumnContent<'_>| {
+            memchr(b' ', content.alphabet).is_none()
+                && content.strings.iter().all(|text| memchr(b' ', text).is_none())
         };
-        Ok(all(&short.digits, are_digits) && all(&short.solid, are_solid))
+        Ok(all(&projection.numeric_words, has_only_digits) && all(&projection.unspaced_words, has_no_spaces))
     }
 
     /// Appends `text`, replacing its placeholders with the row's tokens at the indexes in `tokens`.
-    fn append_words(
+    fn append_tokens(
         &mut self,
         row: usize,
         time_ns: i64,
-        (text, words): (&str, &[usize]),
-        to: &mut Vec<u8>,
+        (text, tokens): (&str, &[usize]),
+        out: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let Some(columns) = &mut self.columns else { return Ok(()) };
-        let (mut text, mut words) = (text.as_bytes(), words.iter().peekable());
-        for (at, (column, place)) in self.places.of(row).enumerate() {
-            if words.next_if(|word| **word == at).is_some() {
-                let mark = memchr(1, text).unwrap_or(text.len());
-                to.extend_from_slice(&text[..mark]);
-                columns.write(column, place, time_ns, to)?;
-                text = text.get(mark + 1..).unwrap_or_default();
+        let (mut text, mut tokens) = (text.as_bytes(), tokens.iter().peekable());
+        for (index, (column, position)) in self.row_index.row_positions(row).enumerate() {
+            if tokens.next_if(|token| **token == index).is_some() {
+                let placeholder = memchr(1, text).unwrap_or(text.len());
+                out.extend_from_slice(&text[..placeholder]);
+                columns.append_value(column, position, time_ns, out)?;
+                text = text.get(placeholder + 1..).unwrap_or_default();
             }
         }
-        to.extend_from_slice(text);
+        out.extend_from_slice(text);
         Ok(())
     }
 
     /// Appends the value code of each token of the projection, except those in `excluded`. Returns `false` if
     /// a column has too many distinct values to have codes.
-    fn kinds(
+    fn append_token_codes(
         &mut self,
         row: usize,
-        (short, without): (&Short, &[usize]),
-        to: &mut SmallVec<[u64; 6]>,
+        (projection, excluded): (&ProjectedLine, &[usize]),
+        out: &mut SmallVec<[u64; 6]>,
     ) -> Result<bool, Error> {
         let Some(columns) = &mut self.columns else { return Ok(false) };
-        let mut words = short.words.iter().peekable();
-        for (at, (column, place)) in self.places.of(row).enumerate() {
-            if words.next_if(|word| **word == at).is_some() && !without.contains(&at) {
-                let Some(kind) = columns.kind(column, place)? else { return Ok(false) };
+        let mut tokens = projection.word_indexes.iter().peekable();
+        for (index, (column, position)) in self.row_index.row_positions(row).enumerate() {
+            if tokens.next_if(|token| **token == index).is_some() && !excluded.contains(&index) {
+                let Some(code) = columns.value_code(column, position)? else { return Ok(false) };
                 // Include the column, because templates with the same projected text may use different
                 // columns.
-                to.push(u64::from(column) << u16::BITS | u64::from(kind));
+                out.push(u64::from(column) << u16::BITS | u64::from(code));
             }
         }
         Ok(true)

@@ -12,145 +12,153 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use super::words::{MARK, Word, is_value, split};
-use super::writer::Row;
-use crate::columns::ascii::is_word;
+use super::words::{LineToken, PLACEHOLDER, ends_with_key_separator, tokenize};
+use super::writer::BlockRow;
+use crate::columns::ascii::is_word_byte;
 use crate::columns::timestamps;
 
 /// A template with fewer lines uses more space than it saves.
-const MIN_LINES: usize = 4;
+const MIN_LINES_PER_TEMPLATE: usize = 4;
 /// The maximum number of clusters with the same skeleton, that is, clusters that differ only in their tokens.
-const MAX_ALIKE: usize = 64;
+const MAX_SIMILAR_TEMPLATES: usize = 64;
 
-type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
+type FastHashMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// The lines of a block, split into templates and token columns.
 #[derive(Default)]
-pub(super) struct Templates<'a> {
+pub(super) struct BlockTemplates<'a> {
     /// The text of each template, and the column index of each of its placeholders.
     pub(super) templates: Vec<(String, Vec<u32>)>,
     /// The template ID of each row, starting at 1. Lines that are stored verbatim have ID 0.
-    pub(super) rows: Vec<u64>,
-    pub(super) columns: Vec<Words<'a>>,
+    pub(super) row_templates: Vec<u64>,
+    pub(super) columns: Vec<TokenColumn<'a>>,
 }
 
 /// The tokens of one column, in row order.
 #[derive(Default)]
-pub(super) struct Words<'a> {
-    pub(super) words: Vec<&'a str>,
+pub(super) struct TokenColumn<'a> {
+    pub(super) tokens: Vec<&'a str>,
     /// The row timestamp for each token if the first token is a timestamp, and otherwise empty.
     pub(super) times: Vec<i64>,
 }
 
-impl<'a> Words<'a> {
-    fn push(&mut self, word: &'a str, time_ns: i64) {
-        if self.words.is_empty() && timestamps::len(word.as_bytes()).is_some() || !self.times.is_empty() {
+impl<'a> TokenColumn<'a> {
+    fn push(&mut self, token: &'a str, time_ns: i64) {
+        if self.tokens.is_empty() && timestamps::match_len(token.as_bytes()).is_some()
+            || !self.times.is_empty()
+        {
             self.times.push(time_ns);
         }
-        self.words.push(word);
+        self.tokens.push(token);
     }
 }
 
 /// Lines that differ only in tokens that the tokenizer classifies as variable.
-struct Group<'a> {
+struct LineGroup<'a> {
     /// The tokens of the group's first line.
-    words: Vec<Word<'a>>,
-    lines: usize,
-    kind: usize,
+    tokens: Vec<LineToken<'a>>,
+    line_count: usize,
+    cluster: usize,
 }
 
 /// Similar groups that share one template.
-struct Kind<'a> {
+struct GroupCluster<'a> {
     /// The cluster's first line.
     line: &'a str,
     /// The tokens of the lines, with `None` for each token that varies.
-    words: Vec<Option<&'a str>>,
-    lines: usize,
+    tokens: Vec<Option<&'a str>>,
+    line_count: usize,
     /// The template ID, starting at 1, or 0 if the cluster has too few lines for a template.
     template: u64,
 }
 
 /// Splits the lines of `rows` into templates and token columns.
-pub(super) fn find<'a>(rows: &[Row<'a>]) -> Templates<'a> {
-    let (mut groups, mut numbers): (Vec<Group<'a>>, Map<String, usize>) = Default::default();
-    let (mut kinds, mut alike): (Vec<Kind<'a>>, Map<String, Vec<usize>>) = Default::default();
+pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a> {
+    let (mut groups, mut group_ids): (Vec<LineGroup<'a>>, FastHashMap<String, usize>) = Default::default();
+    let (mut clusters, mut similar): (Vec<GroupCluster<'a>>, FastHashMap<String, Vec<usize>>) =
+        Default::default();
     // `variable_tokens` holds the variable tokens of all rows, concatenated.
-    let (mut row_groups, mut values) = (Vec::with_capacity(rows.len()), Vec::new());
-    let (mut words, mut template) = (Vec::new(), String::new());
+    let (mut row_groups, mut variable_tokens) = (Vec::with_capacity(rows.len()), Vec::new());
+    let (mut tokens, mut template) = (Vec::new(), String::new());
     for row in rows {
-        if !split(row.line, &mut words, &mut template) {
+        if !tokenize(row.line, &mut tokens, &mut template) {
             row_groups.push(None);
             continue;
         }
-        let number = match numbers.get(&template) {
-            Some(number) => *number,
+        let index = match group_ids.get(&template) {
+            Some(index) => *index,
             None => {
-                let kind = find_kind(row.line, &words, &mut kinds, &mut alike);
-                groups.push(Group { words: words.clone(), lines: 0, kind });
-                numbers.insert(template.clone(), groups.len() - 1);
+                let cluster = assign_cluster(row.line, &tokens, &mut clusters, &mut similar);
+                groups.push(LineGroup { tokens: tokens.clone(), line_count: 0, cluster });
+                group_ids.insert(template.clone(), groups.len() - 1);
                 groups.len() - 1
             }
         };
-        groups[number].lines += 1;
-        kinds[groups[number].kind].lines += 1;
-        values.extend(words.iter().filter(|word| word.varies).map(|word| word.text));
-        row_groups.push(Some(number));
+        groups[index].line_count += 1;
+        clusters[groups[index].cluster].line_count += 1;
+        variable_tokens.extend(tokens.iter().filter(|token| token.is_variable).map(|token| token.text));
+        row_groups.push(Some(index));
     }
-    let mut found = Templates::default();
-    let mut columns = Map::default();
-    for kind in kinds.iter_mut().filter(|kind| kind.lines >= MIN_LINES) {
-        found.add(kind, &mut columns);
+    let mut result = BlockTemplates::default();
+    let mut columns = FastHashMap::default();
+    for cluster in clusters.iter_mut().filter(|cluster| cluster.line_count >= MIN_LINES_PER_TEMPLATE) {
+        result.add_template(cluster, &mut columns);
     }
-    found.fill(&groups, &kinds, rows, &row_groups, &values);
-    found
+    result.fill_columns(&groups, &clusters, rows, &row_groups, &variable_tokens);
+    result
 }
 
 /// Adds a line to the cluster that shares the most constant tokens with it, or to a new cluster if none is
 /// similar enough. Returns the cluster's index.
-fn find_kind<'a>(
+fn assign_cluster<'a>(
     line: &'a str,
-    words: &[Word<'a>],
-    kinds: &mut Vec<Kind<'a>>,
-    alike: &mut Map<String, Vec<usize>>,
+    tokens: &[LineToken<'a>],
+    clusters: &mut Vec<GroupCluster<'a>>,
+    similar: &mut FastHashMap<String, Vec<usize>>,
 ) -> usize {
-    let alike = alike.entry(between(line, words)).or_default();
-    let fixed = words.iter().filter(|word| !word.varies).count();
-    let common = |kind: &usize| {
-        let both = kinds[*kind].words.iter().zip(words);
-        both.filter(|(known, word)| !word.varies && **known == Some(word.text)).count()
+    let similar = similar.entry(skeleton(line, tokens)).or_default();
+    let constant_count = tokens.iter().filter(|token| !token.is_variable).count();
+    let shared_tokens = |cluster: &usize| {
+        let pairs = clusters[*cluster].tokens.iter().zip(tokens);
+        pairs.filter(|(constant, token)| !token.is_variable && **constant == Some(token.text)).count()
     };
-    let best = alike.iter().map(|kind| (common(kind), *kind)).max_by_key(|(common, _)| *common);
-    if let Some((common, kind)) = best
-        && (common * 2 > fixed || fixed == 0 || alike.len() >= MAX_ALIKE)
+    let best = similar
+        .iter()
+        .map(|cluster| (shared_tokens(cluster), *cluster))
+        .max_by_key(|(shared_tokens, _)| *shared_tokens);
+    if let Some((shared_tokens, cluster)) = best
+        && (shared_tokens * 2 > constant_count
+            || constant_count == 0
+            || similar.len() >= MAX_SIMILAR_TEMPLATES)
     {
-        for (known, word) in kinds[kind].words.iter_mut().zip(words) {
-            if word.varies || *known != Some(word.text) {
-                *known = None;
+        for (constant, token) in clusters[cluster].tokens.iter_mut().zip(tokens) {
+            if token.is_variable || *constant != Some(token.text) {
+                *constant = None;
             }
         }
-        return kind;
+        return cluster;
     }
-    let words = words.iter().map(|word| (!word.varies).then_some(word.text)).collect();
-    kinds.push(Kind { line, words, lines: 0, template: 0 });
-    alike.push(kinds.len() - 1);
-    kinds.len() - 1
+    let tokens = tokens.iter().map(|token| (!token.is_variable).then_some(token.text)).collect();
+    clusters.push(GroupCluster { line, tokens, line_count: 0, template: 0 });
+    similar.push(clusters.len() - 1);
+    clusters.len() - 1
 }
 
 /// Returns the line with every token replaced by a placeholder.
-fn between(line: &str, words: &[Word<'_>]) -> String {
-    with_words(line, words.iter().map(|word| (word.text.len(), None)))
+fn skeleton(line: &str, tokens: &[LineToken<'_>]) -> String {
+    replace_tokens(line, tokens.iter().map(|token| (token.text.len(), None)))
 }
 
 /// Rebuilds a line with different tokens. Each item has the length of the original token and its replacement,
 /// or `None` for a placeholder.
-fn with_words<'a>(line: &str, words: impl Iterator<Item = (usize, Option<&'a str>)>) -> String {
+fn replace_tokens<'a>(line: &str, tokens: impl Iterator<Item = (usize, Option<&'a str>)>) -> String {
     let (bytes, mut text, mut from) = (line.as_bytes(), String::with_capacity(line.len()), 0);
-    for (len, word) in words {
-        let start = from + bytes[from..].iter().take_while(|byte| !is_word(**byte)).count();
+    for (len, token) in tokens {
+        let start = from + bytes[from..].iter().take_while(|byte| !is_word_byte(**byte)).count();
         text.push_str(&line[from..start]);
-        match word {
-            Some(word) => text.push_str(word),
-            None => text.push(MARK),
+        match token {
+            Some(token) => text.push_str(token),
+            None => text.push(PLACEHOLDER),
         }
         from = start + len;
     }
@@ -158,88 +166,91 @@ fn with_words<'a>(line: &str, words: impl Iterator<Item = (usize, Option<&'a str
     text
 }
 
-impl<'a> Templates<'a> {
-    fn add(&mut self, kind: &mut Kind<'a>, columns: &mut Map<u64, u32>) {
-        let mut words = Vec::new();
-        split(kind.line, &mut words, &mut String::new());
-        let text =
-            with_words(kind.line, words.iter().map(|word| word.text.len()).zip(kind.words.iter().copied()));
+impl<'a> BlockTemplates<'a> {
+    fn add_template(&mut self, cluster: &mut GroupCluster<'a>, columns: &mut FastHashMap<u64, u32>) {
+        let mut tokens = Vec::new();
+        tokenize(cluster.line, &mut tokens, &mut String::new());
+        let text = replace_tokens(
+            cluster.line,
+            tokens.iter().map(|token| token.text.len()).zip(cluster.tokens.iter().copied()),
+        );
         let hasher = foldhash::fast::FixedState::default();
-        let (mut of_marks, mut before, mut from) = (Vec::new(), hasher.hash_one("start"), 0);
-        for (at, _) in text.match_indices(MARK) {
-            let literal = &text[from..at];
-            before = if is_value(&text.as_bytes()[..at]) {
-                hasher.hash_one(("key", key(literal)))
-            } else if literal.bytes().any(is_word) {
-                hasher.hash_one((self.templates.len(), at))
+        let (mut placeholder_columns, mut column_key, mut from) = (Vec::new(), hasher.hash_one("start"), 0);
+        for (offset, _) in text.match_indices(PLACEHOLDER) {
+            let literal = &text[from..offset];
+            column_key = if ends_with_key_separator(&text.as_bytes()[..offset]) {
+                hasher.hash_one(("key", key_suffix(literal)))
+            } else if literal.bytes().any(is_word_byte) {
+                hasher.hash_one((self.templates.len(), offset))
             } else {
-                hasher.hash_one((before, literal))
+                hasher.hash_one((column_key, literal))
             };
-            from = at + MARK.len_utf8();
-            of_marks.push(*columns.entry(before).or_insert_with(|| {
-                self.columns.push(Words::default());
+            from = offset + PLACEHOLDER.len_utf8();
+            placeholder_columns.push(*columns.entry(column_key).or_insert_with(|| {
+                self.columns.push(TokenColumn::default());
                 self.columns.len() as u32 - 1
             }));
         }
-        self.templates.push((text, of_marks));
-        kind.template = self.templates.len() as u64;
+        self.templates.push((text, placeholder_columns));
+        cluster.template = self.templates.len() as u64;
     }
 
     /// Appends the variable tokens of each line to their columns.
-    fn fill(
+    fn fill_columns(
         &mut self,
-        groups: &[Group<'a>],
-        kinds: &[Kind<'a>],
-        rows: &[Row<'a>],
+        groups: &[LineGroup<'a>],
+        clusters: &[GroupCluster<'a>],
+        rows: &[BlockRow<'a>],
         row_groups: &[Option<usize>],
-        mut values: &[&'a str],
+        mut variable_tokens: &[&'a str],
     ) {
-        let places: Vec<Places<'a>> = groups.iter().map(|group| self.places(group, kinds)).collect();
+        let mappings: Vec<ColumnMapping<'a>> =
+            groups.iter().map(|group| self.column_mapping(group, clusters)).collect();
         for (row, group) in rows.iter().zip(row_groups) {
-            let Some(places) = group.map(|group| &places[group]) else {
-                self.rows.push(0);
+            let Some(mapping) = group.map(|group| &mappings[group]) else {
+                self.row_templates.push(0);
                 continue;
             };
-            self.rows.push(places.template);
-            let (own, rest) = values.split_at(places.varying);
-            let mut own = own.iter();
-            for (column, word) in &places.words {
-                if let Some(word) = word.or_else(|| own.next().copied()) {
-                    self.columns[*column as usize].push(word, row.time_ns);
+            self.row_templates.push(mapping.template);
+            let (row_tokens, rest) = variable_tokens.split_at(mapping.variable_count);
+            let mut row_tokens = row_tokens.iter();
+            for (column, token) in &mapping.tokens {
+                if let Some(token) = token.or_else(|| row_tokens.next().copied()) {
+                    self.columns[*column as usize].push(token, row.time_ns);
                 }
             }
-            values = rest;
+            variable_tokens = rest;
         }
     }
 
     /// Maps the tokens of a group's lines to the columns of its template.
-    fn places(&self, group: &Group<'a>, kinds: &[Kind<'a>]) -> Places<'a> {
-        let kind = &kinds[group.kind];
-        let template = (kind.template as usize).checked_sub(1).map(|number| &self.templates[number]);
+    fn column_mapping(&self, group: &LineGroup<'a>, clusters: &[GroupCluster<'a>]) -> ColumnMapping<'a> {
+        let cluster = &clusters[group.cluster];
+        let template = (cluster.template as usize).checked_sub(1).map(|index| &self.templates[index]);
         let columns = template.map_or(&[][..], |(_, columns)| columns);
-        let words = group.words.iter().zip(&kind.words).filter(|(_, known)| known.is_none());
-        let words = words.map(|(word, _)| (!word.varies).then_some(word.text));
-        Places {
-            template: kind.template,
-            words: columns.iter().copied().zip(words).collect(),
-            varying: group.words.iter().filter(|word| word.varies).count(),
+        let tokens = group.tokens.iter().zip(&cluster.tokens).filter(|(_, constant)| constant.is_none());
+        let tokens = tokens.map(|(token, _)| (!token.is_variable).then_some(token.text));
+        ColumnMapping {
+            template: cluster.template,
+            tokens: columns.iter().copied().zip(tokens).collect(),
+            variable_count: group.tokens.iter().filter(|token| token.is_variable).count(),
         }
     }
 }
 
 /// The mapping from the tokens of a group's lines to columns.
-struct Places<'a> {
+struct ColumnMapping<'a> {
     template: u64,
     /// The column of each placeholder, with its token if that is constant within the group.
-    words: Vec<(u32, Option<&'a str>)>,
+    tokens: Vec<(u32, Option<&'a str>)>,
     /// The number of variable tokens per line.
-    varying: usize,
+    variable_count: usize,
 }
 
 /// Returns the end of `literal` from its last word, which is the key and separator that precede a value.
-fn key(literal: &str) -> &str {
+fn key_suffix(literal: &str) -> &str {
     let bytes = literal.as_bytes();
-    let end = bytes.iter().rposition(|byte| is_word(*byte)).map_or(0, |at| at + 1);
-    let start = bytes[..end].iter().rposition(|byte| !is_word(*byte)).map_or(0, |at| at + 1);
+    let end = bytes.iter().rposition(|byte| is_word_byte(*byte)).map_or(0, |offset| offset + 1);
+    let start = bytes[..end].iter().rposition(|byte| !is_word_byte(*byte)).map_or(0, |offset| offset + 1);
     literal.get(start..).unwrap_or(literal)
 }

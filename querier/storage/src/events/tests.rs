@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use tricord_logql::ast::Expr;
-use tricord_logql::pipeline::{Needs, Pipeline};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::logs::frame;
 use tricord_model::{Labels, LogRow};
@@ -11,17 +11,17 @@ use tricord_model::{Labels, LogRow};
 use super::*;
 use crate::Error;
 
-type Pairs = Vec<(String, String)>;
+type OwnedPairs = Vec<(String, String)>;
 /// A record's stream index, timestamp, line and metadata.
-type Record = (usize, i64, String, Pairs);
+type TestRecord = (usize, i64, String, OwnedPairs);
 
 fn streams() -> [Labels; 3] {
     let web = ("app", "web");
-    [vec![web, ("pod", "a")], vec![web, (LEVEL_NAME, "info")], vec![]].map(Labels::from_pairs)
+    [vec![web, ("pod", "a")], vec![web, (LEVEL_LABEL, "info")], vec![]].map(Labels::from_pairs)
 }
 
-fn write(records: &[Record]) -> Block {
-    let (mut writer, streams) = (BlockWriter::new(), streams());
+fn write_block(records: &[TestRecord]) -> EncodedLogBlock {
+    let (mut writer, streams) = (LogBlockWriter::new(), streams());
     for (stream, time_ns, line, metadata) in records {
         let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         writer.push(&streams[*stream], &LogRow { time_ns: *time_ns, line, metadata: &metadata });
@@ -30,25 +30,25 @@ fn write(records: &[Record]) -> Block {
     writer.finish().unwrap()
 }
 
-fn read(block: &Block) -> Result<Vec<Record>, Error> {
-    let header = Header::read(&block.header)?;
-    let heads = Heads::read(&header, &block.heads)?;
-    Lengths::read(&header, &block.heads)?;
-    if !block.minutes.is_empty() {
-        Minutes::read(&header, &block.minutes)?;
+fn read_block(block: &EncodedLogBlock) -> Result<Vec<TestRecord>, Error> {
+    let header = BlockHeader::read(&block.header)?;
+    let row_times = RowTimes::read(&header, &block.row_times)?;
+    LineLengths::read(&header, &block.row_times)?;
+    if !block.minute_counts.is_empty() {
+        MinuteCounts::read(&header, &block.minute_counts)?;
     }
     let (streams, mut records) = (streams(), Vec::new());
-    each_row(&header, &heads, &block.texts, &mut |stream, row| {
-        let number = streams.iter().position(|labels| *labels == header.streams[stream].labels);
+    for_each_row(&header, &row_times, &block.texts, &mut |stream, row| {
+        let stream_index = streams.iter().position(|labels| *labels == header.streams[stream].labels);
         let pairs = row.metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        records.push((number.unwrap_or(9), row.time_ns, row.line.to_owned(), pairs.collect()));
+        records.push((stream_index.unwrap_or(9), row.time_ns, row.line.to_owned(), pairs.collect()));
         Ok(())
     })?;
     Ok(records)
 }
 
 /// Returns the records in block order: by first appearance of their stream, then by timestamp.
-fn sorted(records: &[Record]) -> Vec<Record> {
+fn sorted(records: &[TestRecord]) -> Vec<TestRecord> {
     let mut order = Vec::new();
     records.iter().for_each(|record| {
         if !order.contains(&record.0) {
@@ -73,64 +73,64 @@ fn line() -> impl Strategy<Value = String> {
         "[a-z]{1,9}",
         "[0-9]{1,3}\\.[0-9]{1,3}"
     ];
-    let words = (0..5usize, prop::collection::vec(id, 4)).prop_map(|(kind, ids)| match kind {
+    let structured = (0..5usize, prop::collection::vec(id, 4)).prop_map(|(kind, ids)| match kind {
         0 => format!("took {}ms for user {} ", ids[0], ids[1]),
         1 => format!("{{\"id\":\"{}\",\"n\":{},\"user\":\"{}\"}}", ids[0], ids[1], ids[2]),
         2 => format!("level=info id={} at=2024-05-0{}T10:00:0{}Z", ids[0], ids[1], ids[2]),
         3 => format!("{} {} cannot find {}", ids[0], ids[1].to_uppercase(), ids[2]),
         _ => ids.concat(),
     });
-    prop_oneof![4 => words, 1 => ".{0,30}", 1 => "[\0\u{1}\u{1b}1a ]{0,9}", 1 => "[ſKkS1]{0,20}", 1 => "x{300}"]
+    prop_oneof![4 => structured, 1 => ".{0,30}", 1 => "[\0\u{1}\u{1b}1a ]{0,9}", 1 => "[ſKkS1]{0,20}", 1 => "x{300}"]
 }
 
-fn records() -> impl Strategy<Value = Vec<Record>> {
+fn records() -> impl Strategy<Value = Vec<TestRecord>> {
     let time = prop_oneof![Just(0), 0..9i64, any::<i64>(), (0..999i64).prop_map(|s| s * 1_000_000_000)];
-    let name = prop_oneof!["[a-c]{0,2}", Just(LEVEL_NAME.to_owned())];
+    let name = prop_oneof!["[a-c]{0,2}", Just(LEVEL_LABEL.to_owned())];
     let metadata = prop::collection::btree_map(name, prop_oneof!["[a-bö]{0,2}", line()], 0..4);
-    let metadata = metadata.prop_map(|pairs| pairs.into_iter().collect::<Pairs>());
+    let metadata = metadata.prop_map(|pairs| pairs.into_iter().collect::<OwnedPairs>());
     prop::collection::vec((0..3usize, time, line(), metadata), 0..40)
 }
 
 proptest! {
     #[test]
-    fn any_records_come_back_sorted(records in records()) {
-        prop_assert_eq!(read(&write(&records)).unwrap(), sorted(&records));
+    fn records_round_trip_sorted(records in records()) {
+        prop_assert_eq!(read_block(&write_block(&records)).unwrap(), sorted(&records));
     }
 
     #[test]
-    fn the_header_says_what_rows_have(records in records()) {
-        let block = write(&records);
-        let header = Header::read(&block.header).unwrap();
-        prop_assert_eq!(header.rows(), records.len());
-        prop_assert_eq!(header.times(), records.iter().map(|row| row.1).min().zip(records.iter().map(|row| row.1).max()));
+    fn header_summarizes_rows(records in records()) {
+        let block = write_block(&records);
+        let header = BlockHeader::read(&block.header).unwrap();
+        prop_assert_eq!(header.row_count(), records.len());
+        prop_assert_eq!(header.time_range(), records.iter().map(|row| row.1).min().zip(records.iter().map(|row| row.1).max()));
         let streams = streams();
         for stream in &header.streams {
-            let of: Vec<_> = sorted(&records).into_iter().filter(|row| streams[row.0] == stream.labels).collect();
-            prop_assert_eq!((stream.min_ns, stream.max_ns), (of[0].1, of[of.len() - 1].1));
-            let pairs = |pairs: &Pairs| pairs.iter().filter(|(name, _)| name != LEVEL_NAME).map(|(name, value)| name.len() + value.len()).sum::<usize>();
-            prop_assert_eq!(stream.bytes, of.iter().map(|row| (row.2.len() + pairs(&row.3)) as u64).sum::<u64>());
-            let level = |row: &Record| {
-                let own = row.3.iter().find(|(name, _)| name == LEVEL_NAME).map(|(_, value)| value.clone());
-                stream.labels.get(LEVEL_NAME).map(str::to_owned).or(own)
+            let stream_records: Vec<_> = sorted(&records).into_iter().filter(|row| streams[row.0] == stream.labels).collect();
+            prop_assert_eq!((stream.min_ns, stream.max_ns), (stream_records[0].1, stream_records[stream_records.len() - 1].1));
+            let pairs = |pairs: &OwnedPairs| pairs.iter().filter(|(name, _)| name != LEVEL_LABEL).map(|(name, value)| name.len() + value.len()).sum::<usize>();
+            prop_assert_eq!(stream.bytes, stream_records.iter().map(|row| (row.2.len() + pairs(&row.3)) as u64).sum::<u64>());
+            let level = |row: &TestRecord| {
+                let from_metadata = row.3.iter().find(|(name, _)| name == LEVEL_LABEL).map(|(_, value)| value.clone());
+                stream.labels.get(LEVEL_LABEL).map(str::to_owned).or(from_metadata)
             };
-            for (level_number, count) in &stream.levels {
-                let name = header.level(*level_number).map(str::to_owned);
-                prop_assert_eq!(of.iter().filter(|row| level(row) == name).count() as u64, *count);
+            for (level_number, count) in &stream.level_counts {
+                let name = header.level_name(*level_number).map(str::to_owned);
+                prop_assert_eq!(stream_records.iter().filter(|row| level(row) == name).count() as u64, *count);
             }
         }
     }
 
     #[test]
-    fn what_is_there_is_never_denied(records in records(), from in any::<prop::sample::Index>(), len in 0..40usize) {
-        let block = write(&records);
-        let filter = Filter::read(&block.filter).unwrap();
+    fn bloom_filter_has_no_false_negatives(records in records(), from in any::<prop::sample::Index>(), len in 0..40usize) {
+        let block = write_block(&records);
+        let filter = BloomFilter::read(&block.filter).unwrap();
         let texts = records.iter().flat_map(|row| row.3.iter().map(|(_, value)| value).chain([&row.2]));
         for text in texts {
             let chars: Vec<char> = text.chars().collect();
             let from = if chars.is_empty() { 0 } else { from.index(chars.len()) };
             let part: String = chars.iter().skip(from).take(len).collect();
-            prop_assert!(filter.may_have(&Needle::new(&part, false)), "{part:?} of {text:?}");
-            let other: String = part.chars().map(|char| match char {
+            prop_assert!(filter.may_contain(&FilterProbe::new(&part, false)), "{part:?} of {text:?}");
+            let other_case: String = part.chars().map(|char| match char {
                 'k' | 'K' => '\u{212a}',
                 's' | 'S' => '\u{17f}',
                 '\u{212a}' => 'K',
@@ -138,53 +138,53 @@ proptest! {
                 'a'..='z' => char.to_ascii_uppercase(),
                 _ => char.to_lowercase().next().filter(|_| char.to_lowercase().count() == 1).unwrap_or(char),
             }).collect();
-            prop_assert!(filter.may_have(&Needle::new(&other, true)), "{other:?} of {text:?}");
+            prop_assert!(filter.may_contain(&FilterProbe::new(&other_case, true)), "{other_case:?} of {text:?}");
         }
     }
 
     #[test]
-    fn what_is_told_of_lines_is_true(records in records(), of in any::<prop::sample::Index>(), from in any::<prop::sample::Index>(), len in 1..20usize) {
-        let block = write(&records);
-        let header = Header::read(&block.header).unwrap();
-        let heads = Heads::read(&header, &block.heads).unwrap();
-        let lengths = Lengths::read(&header, &block.heads).unwrap();
-        let line: Vec<char> = if records.is_empty() { vec!['x'] } else { records[of.index(records.len())].2.chars().collect() };
+    fn template_match_agrees_with_line_match(records in records(), record_index in any::<prop::sample::Index>(), from in any::<prop::sample::Index>(), len in 1..20usize) {
+        let block = write_block(&records);
+        let header = BlockHeader::read(&block.header).unwrap();
+        let row_times = RowTimes::read(&header, &block.row_times).unwrap();
+        let lengths = LineLengths::read(&header, &block.row_times).unwrap();
+        let line: Vec<char> = if records.is_empty() { vec!['x'] } else { records[record_index.index(records.len())].2.chars().collect() };
         let from = if line.is_empty() { 0 } else { from.index(line.len()) };
         let part: String = line.iter().skip(from).take(len).collect();
-        for search in searches(&part) {
-            let (mut lines, mut searcher) = (Lines::read(&header, &block.texts).unwrap(), Searcher::new(&search));
+        for filters in filters_for(&part) {
+            let (mut lines, mut matcher) = (LineReader::read(&header, &block.texts).unwrap(), BlockMatcher::new(&filters));
             for rows in header.streams.iter().map(|stream| stream.rows.clone()) {
-                lines.enter(rows.clone());
-                for at in rows {
+                lines.seek(rows.clone());
+                for index in rows {
                     let mut line = Vec::new();
-                    lines.append(at, heads.times[at], &mut line).unwrap();
-                    let passes = search.passes(text(&line).unwrap());
-                    let told = searcher.passes(&mut lines, at, heads.times[at]).unwrap();
-                    prop_assert!(told == Passes::Perhaps || (told == Passes::Yes) == passes, "{part:?} {told:?} {line:?}");
-                    prop_assert_eq!(lengths.get(at), line.len());
+                    lines.append_line(index, row_times.times[index], &mut line).unwrap();
+                    let is_match = filters.matches(line_as_str(&line).unwrap());
+                    let predicted = matcher.match_row(&mut lines, index, row_times.times[index]).unwrap();
+                    prop_assert!(predicted == MatchResult::Maybe || (predicted == MatchResult::Yes) == is_match, "{part:?} {predicted:?} {line:?}");
+                    prop_assert_eq!(lengths.get(index), line.len());
                 }
             }
         }
     }
 
     #[test]
-    fn damage_is_an_error_or_nothing(records in records(), bit in 0..8u32) {
-        let block = write(&records);
-        let expected = read(&block).unwrap();
-        let parts: [fn(&mut Block) -> &mut Vec<u8>; 4] =
-            [|of| &mut of.header, |of| &mut of.heads, |of| &mut of.texts, |of| &mut of.filter];
+    fn corruption_is_detected_or_harmless(records in records(), bit in 0..8u32) {
+        let block = write_block(&records);
+        let expected = read_block(&block).unwrap();
+        let parts: [fn(&mut EncodedLogBlock) -> &mut Vec<u8>; 4] =
+            [|block| &mut block.header, |block| &mut block.row_times, |block| &mut block.texts, |block| &mut block.filter];
         for (number, part) in parts.into_iter().enumerate() {
-            let whole = part(&mut block.clone()).clone();
-            for at in 0..whole.len() {
-                let mut cut = block.clone();
-                part(&mut cut).truncate(at);
-                let is_error = if number == 3 { Filter::read(&cut.filter).is_err() } else { read(&cut).is_err() };
+            let original = part(&mut block.clone()).clone();
+            for index in 0..original.len() {
+                let mut truncated = block.clone();
+                part(&mut truncated).truncate(index);
+                let is_error = if number == 3 { BloomFilter::read(&truncated.filter).is_err() } else { read_block(&truncated).is_err() };
                 prop_assert!(is_error);
                 let mut flipped = block.clone();
-                part(&mut flipped)[at] ^= 1 << bit;
+                part(&mut flipped)[index] ^= 1 << bit;
                 if number == 3 {
-                    prop_assert!(Filter::read(&flipped.filter).is_err());
-                } else if let Ok(records) = read(&flipped) {
+                    prop_assert!(BloomFilter::read(&flipped.filter).is_err());
+                } else if let Ok(records) = read_block(&flipped) {
                     prop_assert_eq!(&records, &expected);
                 }
             }
@@ -192,55 +192,56 @@ proptest! {
     }
 
     #[test]
-    fn garbage_is_an_error_and_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), records in records()) {
-        let block = write(&records);
-        let header = Header::read(&block.header).unwrap();
-        let heads = Heads::read(&header, &block.heads).unwrap();
+    fn arbitrary_input_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), records in records()) {
+        let block = write_block(&records);
+        let header = BlockHeader::read(&block.header).unwrap();
+        let row_times = RowTimes::read(&header, &block.row_times).unwrap();
         for bytes in [bytes.clone(), [&[1], &bytes[..]].concat()] {
-            let _ = (Header::read(&bytes).is_ok(), Heads::read(&header, &bytes).is_ok(), Filter::read(&bytes).is_ok());
-            let _ = each_row(&header, &heads, &bytes, &mut |_, _| Ok(()));
+            let _ = (BlockHeader::read(&bytes).is_ok(), RowTimes::read(&header, &bytes).is_ok(), BloomFilter::read(&bytes).is_ok());
+            let _ = for_each_row(&header, &row_times, &bytes, &mut |_, _| Ok(()));
         }
     }
 
     /// The frames have valid checksums, so the corrupt content reaches the decoders.
     #[test]
-    fn wrong_contents_never_panic(records in records(), flips in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4)) {
-        let mut block = write(&records);
-        block.header = wrong(&block.header, 1, &flips);
-        let _ = read(&block);
-        let mut block = write(&records);
-        block.heads = wrong(&block.heads, 1, &flips);
-        let _ = read(&block);
-        let mut block = write(&records);
-        if !block.minutes.is_empty() {
-            block.minutes = wrong(&block.minutes, 1, &flips);
-            let _ = read(&block);
+    fn corrupt_frame_content_does_not_panic(records in records(), flips in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4)) {
+        let mut block = write_block(&records);
+        block.header = corrupt_frames(&block.header, 1, &flips);
+        let _ = read_block(&block);
+        let mut block = write_block(&records);
+        block.row_times = corrupt_frames(&block.row_times, 1, &flips);
+        let _ = read_block(&block);
+        let mut block = write_block(&records);
+        if !block.minute_counts.is_empty() {
+            block.minute_counts = corrupt_frames(&block.minute_counts, 1, &flips);
+            let _ = read_block(&block);
         }
-        let block = write(&records);
+        let block = write_block(&records);
         let texts = &mut Reader::new(&block.texts);
         let (lines, metadata) = (texts.bytes().unwrap(), texts.rest());
-        for (lines, metadata) in [(wrong(lines, 1, &flips), metadata.to_vec()), (lines.to_vec(), wrong(metadata, 1, &flips))] {
+        for (lines, metadata) in [(corrupt_frames(lines, 1, &flips), metadata.to_vec()), (lines.to_vec(), corrupt_frames(metadata, 1, &flips))] {
             let mut block = block.clone();
             block.texts.clear();
             Writer::new(&mut block.texts).bytes(&lines);
             block.texts.extend(metadata);
-            let _ = read(&block);
+            let _ = read_block(&block);
         }
     }
 }
 
 #[test]
-fn records_are_counted_by_minute_and_level() {
+fn counts_records_by_minute_and_level() {
     let level = |n: i64| vec![("level".to_owned(), ["info", "error"][n as usize % 2].to_owned())];
-    let records: Vec<Record> =
+    let records: Vec<TestRecord> =
         (0..600).map(|n| (n as usize % 2, n * 400_000_000, n.to_string(), level(n / 2))).collect();
-    let block = write(&records);
-    let header = Header::read(&block.header).unwrap();
-    let minutes = Minutes::read(&header, &block.minutes).unwrap();
+    let block = write_block(&records);
+    let header = BlockHeader::read(&block.header).unwrap();
+    let minutes = MinuteCounts::read(&header, &block.minute_counts).unwrap();
     let (mut found, mut expected) = (std::collections::BTreeMap::new(), std::collections::BTreeMap::new());
-    for (stream, counts) in (0..header.streams.len()).map(|stream| (stream, minutes.of(stream))) {
-        for of in counts {
-            *found.entry((stream, of.end_ns, minutes.levels[of.level].clone())).or_default() += of.records;
+    for (stream, counts) in (0..header.streams.len()).map(|stream| (stream, minutes.for_stream(stream))) {
+        for count in counts {
+            *found.entry((stream, count.end_ns, minutes.levels[count.level].clone())).or_default() +=
+                count.records;
         }
     }
     for (stream, time_ns, _, level) in &records {
@@ -249,73 +250,76 @@ fn records_are_counted_by_minute_and_level() {
     }
     assert_eq!(found, expected);
     // Counts are omitted if there would be one per row.
-    let spread: Vec<Record> = (0..9).map(|n| (0, n * MINUTE_NS, String::new(), Vec::new())).collect();
-    assert!(write(&spread).minutes.is_empty());
+    let spread: Vec<TestRecord> = (0..9).map(|n| (0, n * MINUTE_NS, String::new(), Vec::new())).collect();
+    assert!(write_block(&spread).minute_counts.is_empty());
 }
 
 /// Returns a positive, a negative and a case-insensitive line filter for `text`.
-fn searches(text: &str) -> Vec<Search> {
+fn filters_for(text: &str) -> Vec<LineFilters> {
     let quoted = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let tests = [format!("|= \"{quoted}\""), format!("!= \"{quoted}\""), format!("|~ \"(?i){quoted}\"")];
-    let search = |test: &String| {
-        let Ok(Expr::Log(log)) = tricord_logql::parse(&format!("{{a=\"b\"}} {test}")) else { return None };
-        let mut pipeline = Pipeline::new(&log, None, &Needs::All, 0).ok()?;
-        Some(Search::new(pipeline.take_line_tests()))
+    let stages = [format!("|= \"{quoted}\""), format!("!= \"{quoted}\""), format!("|~ \"(?i){quoted}\"")];
+    let filters = |stage: &String| {
+        let Ok(Expr::Log(log)) = tricord_logql::parse(&format!("{{a=\"b\"}} {stage}")) else { return None };
+        let mut pipeline = Pipeline::new(&log, None, &RequiredLabels::All, 0).ok()?;
+        Some(LineFilters::new(pipeline.take_line_filters()))
     };
-    tests.iter().filter_map(search).collect()
+    stages.iter().filter_map(filters).collect()
 }
 
 #[test]
-fn lines_without_a_text_are_known_by_their_template() {
+fn templates_decide_line_filters() {
     let line = |n: usize| match n % 2 {
         0 => format!("user u{n} has no route to 10.0.0.{n}"),
         _ => format!("user u{n} timed out after {n}ms"),
     };
-    let records: Vec<Record> = (0..100).map(|n| (0, n as i64, line(n), Vec::new())).collect();
-    let block = write(&records);
-    let header = Header::read(&block.header).unwrap();
-    let told = |text: &str| {
-        let search = searches(text).remove(0);
-        let (mut lines, mut searcher) = (Lines::read(&header, &block.texts).unwrap(), Searcher::new(&search));
-        lines.enter(0..records.len());
-        [0, 1].map(|at| searcher.passes(&mut lines, at, at as i64).unwrap())
+    let records: Vec<TestRecord> = (0..100).map(|n| (0, n as i64, line(n), Vec::new())).collect();
+    let block = write_block(&records);
+    let header = BlockHeader::read(&block.header).unwrap();
+    let match_rows = |text: &str| {
+        let filters = filters_for(text).remove(0);
+        let (mut lines, mut matcher) =
+            (LineReader::read(&header, &block.texts).unwrap(), BlockMatcher::new(&filters));
+        lines.seek(0..records.len());
+        [0, 1].map(|index| matcher.match_row(&mut lines, index, index as i64).unwrap())
     };
-    assert_eq!(told("timed out"), [Passes::No, Passes::Yes]);
-    assert_eq!(told("route to 10.0"), [Passes::Perhaps, Passes::No]);
-    assert_eq!(told("after 7"), [Passes::No, Passes::Perhaps]);
-    assert_eq!(told("u1"), [Passes::No, Passes::Yes], "told by the word alone");
-    assert_eq!(told("u7 has"), [Passes::Perhaps, Passes::No]);
-    assert_eq!(told("nowhere"), [Passes::No, Passes::No]);
+    assert_eq!(match_rows("timed out"), [MatchResult::No, MatchResult::Yes]);
+    assert_eq!(match_rows("route to 10.0"), [MatchResult::Maybe, MatchResult::No]);
+    assert_eq!(match_rows("after 7"), [MatchResult::No, MatchResult::Maybe]);
+    assert_eq!(match_rows("u1"), [MatchResult::No, MatchResult::Yes], "a single token decides the match");
+    assert_eq!(match_rows("u7 has"), [MatchResult::Maybe, MatchResult::No]);
+    assert_eq!(match_rows("nowhere"), [MatchResult::No, MatchResult::No]);
 }
 
 #[test]
-fn a_text_is_found_in_lines_that_have_nothing_in_common() {
+fn finds_literal_in_dissimilar_lines() {
     let line = |n: usize| format!("{} \"{n}\" {}", "x".repeat(n), "-".repeat(n % 7));
-    let records: Vec<Record> = (0..200).map(|n| (0, n as i64, line(n), Vec::new())).collect();
-    let block = write(&records);
-    let header = Header::read(&block.header).unwrap();
-    let search = searches("x \"1").remove(0);
-    let (mut lines, mut searcher) = (Lines::read(&header, &block.texts).unwrap(), Searcher::new(&search));
-    lines.enter(0..records.len());
-    let found = (0..records.len()).filter(|at| searcher.passes(&mut lines, *at, 0).unwrap() != Passes::No);
-    let has = records.iter().filter(|record| record.2.contains("x \"1"));
-    assert_eq!(found.count(), has.count());
+    let records: Vec<TestRecord> = (0..200).map(|n| (0, n as i64, line(n), Vec::new())).collect();
+    let block = write_block(&records);
+    let header = BlockHeader::read(&block.header).unwrap();
+    let filters = filters_for("x \"1").remove(0);
+    let (mut lines, mut matcher) =
+        (LineReader::read(&header, &block.texts).unwrap(), BlockMatcher::new(&filters));
+    lines.seek(0..records.len());
+    let found = (0..records.len())
+        .filter(|index| matcher.match_row(&mut lines, *index, 0).unwrap() != MatchResult::No);
+    let expected = records.iter().filter(|record| record.2.contains("x \"1"));
+    assert_eq!(found.count(), expected.count());
 }
 
 /// Overwrites bytes in the frames that follow the first `header_len` bytes, and encodes the frames again with
 /// valid checksums.
-fn wrong(part: &[u8], plain: usize, flips: &[(usize, u8)]) -> Vec<u8> {
-    let (mut out, input) = (part[..plain].to_vec(), &mut Reader::new(&part[plain..]));
+fn corrupt_frames(part: &[u8], header_len: usize, flips: &[(usize, u8)]) -> Vec<u8> {
+    let (mut out, input) = (part[..header_len].to_vec(), &mut Reader::new(&part[header_len..]));
     let mut frames = Vec::new();
     while !input.is_empty() {
         frames.push(frame::read(input).unwrap());
     }
-    for (at, byte) in flips {
+    for (index, byte) in flips {
         let count = frames.len();
-        let frame = &mut frames[at % count];
+        let frame = &mut frames[index % count];
         if !frame.is_empty() {
-            let at = at / count % frame.len();
-            frame[at] = *byte;
+            let index = index / count % frame.len();
+            frame[index] = *byte;
         }
     }
     frames.iter().for_each(|content| frame::write(1, content, &mut out));

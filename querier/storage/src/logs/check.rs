@@ -1,30 +1,33 @@
 //! Integrity check for the log blocks of a generation.
 
-use super::entry::ms;
+use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::{Filter, Minutes, each_row};
+use crate::events::{BloomFilter, MinuteCounts, for_each_row};
 use crate::recovery::check::StoredTenant;
-use crate::window::keys::{self, Section};
+use crate::window::keys::{self, KeySection};
 
 /// Decodes and validates all of a tenant's log blocks, and returns the number of records.
-pub(super) fn blocks(of: &StoredTenant<'_>) -> Result<u64, Error> {
-    let (disk, mut count) = (of.disk(), 0);
-    for place in 0..of.listed.windows {
-        let start_ms = of.window_ms.saturating_add(of.window_len_ms.saturating_mul(i64::from(place)));
-        let range = start_ms..start_ms.saturating_add(of.window_len_ms);
-        for (number, header) in disk.log_headers(of.listed.is_merged.then_some(place))? {
-            let heads = disk.log_heads(&header, number)?;
-            if heads.times.iter().any(|time_ns| !range.contains(&ms(*time_ns))) {
-                return Err(Error::corrupt("a log record is at an impossible time"));
+pub(super) fn check_blocks(stored: &StoredTenant<'_>) -> Result<u64, Error> {
+    let (reader, mut count) = (stored.reader(), 0);
+    for window_index in 0..stored.entry.window_count {
+        let start_ms =
+            stored.window_ms.saturating_add(stored.window_len_ms.saturating_mul(i64::from(window_index)));
+        let range = start_ms..start_ms.saturating_add(stored.window_len_ms);
+        for (number, header) in reader.log_headers(stored.entry.is_compacted.then_some(window_index))? {
+            let row_times = reader.log_row_times(&header, number)?;
+            if row_times.times.iter().any(|time_ns| !range.contains(&ns_to_ms(*time_ns))) {
+                return Err(Error::corrupt("log record has a timestamp outside its window"));
             }
-            let texts = disk.block(keys::DATA, Section::LogTexts, number)?;
-            each_row(&header, &heads, &texts, &mut |_, _| Ok(()))?;
-            Filter::read(&disk.block(keys::INDEX, Section::LogFilters, number)?)?;
-            let minutes = disk.log_minutes_of(number)?;
-            if !minutes.is_empty() && Minutes::read(&header, &minutes)?.records() != header.rows() as u64 {
-                return Err(Error::corrupt("a block of logs counts other records than it has"));
+            let texts = reader.required_block(keys::DATA, KeySection::LogTexts, number)?;
+            for_each_row(&header, &row_times, &texts, &mut |_, _| Ok(()))?;
+            BloomFilter::read(&reader.required_block(keys::INDEX, KeySection::LogFilters, number)?)?;
+            let minute_counts = reader.raw_log_minute_counts(number)?;
+            if !minute_counts.is_empty()
+                && MinuteCounts::read(&header, &minute_counts)?.total_records() != header.row_count() as u64
+            {
+                return Err(Error::corrupt("log block minute counts do not match its row count"));
             }
-            count += header.rows() as u64;
+            count += header.row_count() as u64;
         }
     }
     Ok(count)

@@ -5,68 +5,77 @@ use std::sync::Arc;
 
 use tricord_model::Tenant;
 
-use super::deletes::hiding;
-use super::{Deletes, past};
+use super::deletes::applicable_tombstones;
+use super::{LogDeleteFilter, past};
 use crate::Error;
-use crate::events::{Block, BlockWriter, Header, each_row};
+use crate::events::{BlockHeader, EncodedLogBlock, LogBlockWriter, for_each_row};
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
-use crate::window::compact::{Builder, ShardSources};
+use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
+use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 
-impl Builder<'_, '_> {
+impl CompactionWriter<'_, '_> {
     /// Writes a tenant's log blocks in generation order, and returns the number of records. Each source
     /// window has its own range of block numbers.
-    pub(super) fn logs(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
-        let prefix = keys::tenant(self.of, part.handle.id, tenant);
+    pub(super) fn compact_logs(&mut self, shard: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
+        let prefix = keys::tenant(self.generation, shard.handle.id, tenant);
         let core = self.core;
         let window_ms = core.config.window_ms;
         let mut deletes: Vec<Arc<Tombstone>> =
-            part.deletes.iter().filter(|one| one.tenant == *tenant).cloned().collect();
-        let past = past::past_logs(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
-        deletes.extend(past.iter().cloned());
-        let (mut used, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
-        for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
-            let first = self.plan.place(of.0, window_ms);
-            let disk = GenerationReader::new(
+            shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
+        let expired =
+            past::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
+        deletes.extend(expired.iter().cloned());
+        let (mut block_counts, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
+        for source in shard.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
+            let first_window = self.plan.window_index(source.0, window_ms);
+            let reader = GenerationReader::new(
                 core.read_context(),
                 &self.cache,
-                *of,
-                part.handle.id,
+                *source,
+                shard.handle.id,
                 tenant,
-                &self.bytes,
+                &self.bytes_read,
             );
-            let deletes = disk.not_carried_out(&deletes)?;
-            for place in 0..of.1.windows {
-                let start_ms = of.0.saturating_add(window_ms.saturating_mul(i64::from(place)));
-                let hiding = hiding(&deletes, of.1.deleted, start_ms, start_ms.saturating_add(window_ms));
-                let mut deletes = Deletes::new(&hiding)?;
-                let window = first + usize::from(place);
-                let Some(used) = used.get_mut(window) else { continue };
-                for (number, header) in disk.log_headers(of.1.is_merged.then_some(place))? {
-                    let Some((block, rows)) = left(&disk, number, &header, &mut deletes)? else { continue };
-                    if *used >= BLOCKS_PER_WINDOW {
+            let deletes = reader.pending_tombstones(&deletes)?;
+            for window_index in 0..source.1.window_count {
+                let start_ms = source.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
+                let tombstones = applicable_tombstones(
+                    &deletes,
+                    source.1.deletes_applied_through,
+                    start_ms,
+                    start_ms.saturating_add(window_ms),
+                );
+                let mut deletes = LogDeleteFilter::new(&tombstones)?;
+                let window = first_window + usize::from(window_index);
+                let Some(block_count) = block_counts.get_mut(window) else { continue };
+                for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
+                    let Some((block, rows)) = surviving_block(&reader, number, &header, &mut deletes)? else {
+                        continue;
+                    };
+                    if *block_count >= BLOCKS_PER_WINDOW {
                         return Err(Error::Invalid(
-                            "a window has too many log records to be merged".to_owned(),
+                            "window has too many log blocks to be compacted".to_owned(),
                         ));
                     }
-                    let key =
-                        |section| keys::block(&prefix, section, window as u32 * BLOCKS_PER_WINDOW + *used);
-                    self.index.put(key(Section::LogHeaders), block.header)?;
-                    self.index.put(key(Section::LogFilters), block.filter)?;
-                    if !block.minutes.is_empty() {
-                        self.data.put(key(Section::LogMinutes), block.minutes)?;
+                    let key = |section| {
+                        keys::block(&prefix, section, window as u32 * BLOCKS_PER_WINDOW + *block_count)
+                    };
+                    self.index.put(key(KeySection::LogHeaders), block.header)?;
+                    self.index.put(key(KeySection::LogFilters), block.filter)?;
+                    if !block.minute_counts.is_empty() {
+                        self.data.put(key(KeySection::LogMinutes), block.minute_counts)?;
                     }
-                    self.data.put(key(Section::LogHeads), block.heads)?;
-                    self.data.put(key(Section::LogTexts), block.texts)?;
-                    Builder::paced(&mut self.index, &mut self.data, self.pace)?;
-                    (*used, records) = (*used + 1, records + rows);
+                    self.data.put(key(KeySection::LogHeads), block.row_times)?;
+                    self.data.put(key(KeySection::LogTexts), block.texts)?;
+                    CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
+                    (*block_count, records) = (*block_count + 1, records + rows);
                 }
             }
         }
-        if records > 0 && !past.is_empty() {
-            self.index.put(keys::section(&prefix, Section::LogRules), past::encode(&past))?;
+        if records > 0 && !expired.is_empty() {
+            self.index.put(keys::section(&prefix, KeySection::LogRules), past::encode(&expired))?;
         }
         Ok(records)
     }
@@ -74,33 +83,33 @@ impl Builder<'_, '_> {
 
 /// Returns a block without its deleted records, and its record count. Returns `None` if all records are
 /// deleted.
-fn left(
-    disk: &GenerationReader<'_>,
+fn surviving_block(
+    reader: &GenerationReader<'_>,
     number: u32,
-    header: &Header,
-    deletes: &mut Deletes,
-) -> Result<Option<(Block, u64)>, Error> {
-    let get = |family, section| Ok::<_, Error>(disk.block(family, section, number)?.to_vec());
+    header: &BlockHeader,
+    deletes: &mut LogDeleteFilter,
+) -> Result<Option<(EncodedLogBlock, u64)>, Error> {
+    let get = |family, section| Ok::<_, Error>(reader.required_block(family, section, number)?.to_vec());
     let mut streams = header.streams.iter();
-    if !streams.any(|stream| deletes.may_hide(&stream.labels, stream.min_ns, stream.max_ns)) {
-        let block = Block {
-            header: get(keys::INDEX, Section::LogHeaders)?,
-            filter: get(keys::INDEX, Section::LogFilters)?,
-            minutes: disk.log_minutes_of(number)?,
-            heads: get(keys::DATA, Section::LogHeads)?,
-            texts: get(keys::DATA, Section::LogTexts)?,
+    if !streams.any(|stream| deletes.may_delete(&stream.labels, stream.min_ns, stream.max_ns)) {
+        let block = EncodedLogBlock {
+            header: get(keys::INDEX, KeySection::LogHeaders)?,
+            filter: get(keys::INDEX, KeySection::LogFilters)?,
+            minute_counts: reader.raw_log_minute_counts(number)?,
+            row_times: get(keys::DATA, KeySection::LogHeads)?,
+            texts: get(keys::DATA, KeySection::LogTexts)?,
         };
-        return Ok(Some((block, header.rows() as u64)));
+        return Ok(Some((block, header.row_count() as u64)));
     }
-    let heads = disk.log_heads(header, number)?;
-    let texts = get(keys::DATA, Section::LogTexts)?;
-    let (mut block, mut rows, mut last) = (BlockWriter::new(), 0, None);
-    disk.told(each_row(header, &heads, &texts, &mut |stream, row| {
+    let row_times = reader.log_row_times(header, number)?;
+    let texts = get(keys::DATA, KeySection::LogTexts)?;
+    let (mut block, mut rows, mut last_stream) = (LogBlockWriter::new(), 0, None);
+    reader.attribute_corruption(for_each_row(header, &row_times, &texts, &mut |stream, row| {
         let labels = &header.streams[stream].labels;
-        if last.replace(stream) != Some(stream) {
+        if last_stream.replace(stream) != Some(stream) {
             deletes.set_stream(labels);
         }
-        if !deletes.hide(row) {
+        if !deletes.is_deleted(row) {
             block.push(labels, row);
             rows += 1;
         }

@@ -6,73 +6,76 @@ use std::collections::HashMap;
 use tricord_model::logs::{ChunkStream, LogsChunk};
 use tricord_model::{Labels, LogRow};
 
-use super::entry::ms;
-use super::reader::{Block, within};
-use super::{Beside, LogsQuery, LogsVisitor, StreamCounts};
+use super::entry::ns_to_ms;
+use super::reader::{SelectedBlock, is_within_window};
+use super::{LogsQuery, LogsVisitor, RecordInfo, StreamCounts};
 use crate::Error;
 
 /// Accumulates record and byte counts per stream.
 #[derive(Default)]
-pub(super) struct Counted {
+pub(super) struct StreamTotals {
     /// A hash map, because most blocks repeat the streams of earlier blocks and lookups dominate.
-    pub(super) found: HashMap<Labels, StreamCounts, foldhash::fast::RandomState>,
-    stream: Labels,
+    pub(super) by_stream: HashMap<Labels, StreamCounts, foldhash::fast::RandomState>,
+    current_stream: Labels,
     /// Whether the caller needs only the set of streams that have records. The counts may then be inexact.
-    presence: bool,
+    presence_only: bool,
 }
 
-impl Counted {
+impl StreamTotals {
     /// Creates an accumulator that only determines which streams have records.
-    pub(super) fn of_presence() -> Self {
-        Self { presence: true, ..Self::default() }
+    pub(super) fn for_presence() -> Self {
+        Self { presence_only: true, ..Self::default() }
     }
 
     /// Returns whether a stream's first and last timestamp are sufficient, so that its other timestamps need
     /// not be read.
-    fn is_known(&self, (min_ns, max_ns): (i64, i64), covers: impl Fn(i64, i64) -> bool) -> bool {
-        covers(min_ns, max_ns) || (self.presence && (covers(min_ns, min_ns) || covers(max_ns, max_ns)))
+    fn is_decided_by_range(&self, (min_ns, max_ns): (i64, i64), covers: impl Fn(i64, i64) -> bool) -> bool {
+        covers(min_ns, max_ns) || (self.presence_only && (covers(min_ns, min_ns) || covers(max_ns, max_ns)))
     }
 
     /// Adds `records` of a stream's `total_records`, and estimates their bytes by assuming that all records
     /// have the same size. `preceding` is the number of earlier records. It makes the estimates for adjacent
     /// ranges sum exactly to `bytes`.
-    fn add(&mut self, labels: &Labels, before: u64, records: u64, (all, bytes): (u64, u64)) {
+    fn add(&mut self, labels: &Labels, preceding: u64, records: u64, (total_records, bytes): (u64, u64)) {
         if records > 0 {
-            let until = |records: u64| bytes * records / all.max(1);
-            let counts = match self.found.get_mut(labels) {
+            let bytes_up_to = |records: u64| bytes * records / total_records.max(1);
+            let counts = match self.by_stream.get_mut(labels) {
                 Some(counts) => counts,
-                None => self.found.entry(labels.clone()).or_default(),
+                None => self.by_stream.entry(labels.clone()).or_default(),
             };
             counts.records += records;
-            counts.bytes += until(before + records) - until(before);
+            counts.bytes += bytes_up_to(preceding + records) - bytes_up_to(preceding);
         }
     }
 
     /// Adds the records of a chunk that are in both the window and the query range.
-    pub(super) fn chunk(
+    pub(super) fn add_chunk(
         &mut self,
         query: &LogsQuery,
         window: (i64, i64),
         chunk: &LogsChunk,
-        wanted: &[bool],
+        selected: &[bool],
     ) -> Result<(), Error> {
-        let covers =
-            |min_ns: i64, max_ns: i64| query.covers(min_ns, max_ns) && within(window, min_ns, max_ns);
-        let is_known = |stream: &ChunkStream| self.is_known((stream.min_ns, stream.max_ns), covers);
-        let streams = || chunk.streams().iter().zip(wanted).filter(|(_, is_wanted)| **is_wanted);
+        let covers = |min_ns: i64, max_ns: i64| {
+            query.covers(min_ns, max_ns) && is_within_window(window, min_ns, max_ns)
+        };
+        let is_decided_by_range =
+            |stream: &ChunkStream| self.is_decided_by_range((stream.min_ns, stream.max_ns), covers);
+        let streams = || chunk.streams().iter().zip(selected).filter(|(_, is_selected)| **is_selected);
         // For each stream, the number of records before the range and the number in it.
         let mut records: Vec<(u64, u64)> = chunk.streams().iter().map(|stream| (0, stream.rows)).collect();
-        if !streams().all(|(stream, _)| is_known(stream)) {
+        if !streams().all(|(stream, _)| is_decided_by_range(stream)) {
             records.fill((0, 0));
-            for (stream, time_ns) in chunk.heads()? {
-                let (before, within) = &mut records[stream as usize];
-                *within += u64::from(covers(time_ns, time_ns));
-                *before += u64::from(time_ns < query.start_ns || ms(time_ns) < window.0);
+            for (stream, time_ns) in chunk.row_keys()? {
+                let (preceding, in_range) = &mut records[stream as usize];
+                *in_range += u64::from(covers(time_ns, time_ns));
+                *preceding += u64::from(time_ns < query.start_ns || ns_to_ms(time_ns) < window.0);
             }
         }
-        for ((stream, is_wanted), (before, records)) in chunk.streams().iter().zip(wanted).zip(records) {
-            if *is_wanted {
-                self.add(&stream.labels, before, records, (stream.rows, stream.bytes));
+        for ((stream, is_selected), (preceding, records)) in chunk.streams().iter().zip(selected).zip(records)
+        {
+            if *is_selected {
+                self.add(&stream.labels, preceding, records, (stream.rows, stream.bytes));
             }
         }
         Ok(())
@@ -80,16 +83,18 @@ impl Counted {
 
     /// Adds the records of a block that are in the query range. Calls `read_times` only if the header is
     /// insufficient.
-    pub(super) fn block(
+    pub(super) fn add_block(
         &mut self,
         query: &LogsQuery,
-        block: &Block<'_>,
+        block: &SelectedBlock<'_>,
         read_times: &dyn Fn() -> Result<Vec<i64>, Error>,
     ) -> Result<(), Error> {
         let mut times: Option<Vec<i64>> = None;
         for stream in block.streams() {
             let rows = stream.rows.len() as u64;
-            if self.is_known((stream.min_ns, stream.max_ns), |min_ns, max_ns| query.covers(min_ns, max_ns)) {
+            if self.is_decided_by_range((stream.min_ns, stream.max_ns), |min_ns, max_ns| {
+                query.covers(min_ns, max_ns)
+            }) {
                 self.add(&stream.labels, 0, rows, (rows, stream.bytes));
                 continue;
             }
@@ -97,28 +102,28 @@ impl Counted {
                 Some(times) => times,
                 none => none.insert(read_times()?),
             };
-            let of_stream = times.get(stream.rows.clone()).unwrap_or_default();
-            let records = of_stream.iter().filter(|time_ns| query.covers(**time_ns, **time_ns)).count();
-            let before = of_stream.iter().filter(|time_ns| **time_ns < query.start_ns).count();
-            self.add(&stream.labels, before as u64, records as u64, (rows, stream.bytes));
+            let stream_times = times.get(stream.rows.clone()).unwrap_or_default();
+            let records = stream_times.iter().filter(|time_ns| query.covers(**time_ns, **time_ns)).count();
+            let preceding = stream_times.iter().filter(|time_ns| **time_ns < query.start_ns).count();
+            self.add(&stream.labels, preceding as u64, records as u64, (rows, stream.bytes));
         }
         Ok(())
     }
 }
 
-impl LogsVisitor for Counted {
-    fn stream(&mut self, labels: &Labels) {
-        self.stream = labels.clone();
+impl LogsVisitor for StreamTotals {
+    fn start_stream(&mut self, labels: &Labels) {
+        self.current_stream = labels.clone();
     }
 
-    fn takes(&mut self, _time_ns: i64, _order: u64) -> bool {
-        !self.presence || !self.found.contains_key(&self.stream)
+    fn accepts(&mut self, _time_ns: i64, _order: u64) -> bool {
+        !self.presence_only || !self.by_stream.contains_key(&self.current_stream)
     }
 
-    fn row(&mut self, row: &LogRow<'_>, _beside: Beside) -> Result<(), Error> {
-        let stream = std::mem::take(&mut self.stream);
+    fn visit_row(&mut self, row: &LogRow<'_>, _info: RecordInfo) -> Result<(), Error> {
+        let stream = std::mem::take(&mut self.current_stream);
         self.add(&stream, 0, 1, (1, row.bytes()));
-        self.stream = stream;
+        self.current_stream = stream;
         Ok(())
     }
 }

@@ -6,44 +6,49 @@
 use std::sync::Arc;
 
 use tricord_logql::ast::Expr;
-use tricord_logql::pipeline::{Needs, Pipeline, Record};
-use tricord_model::{Deletion, Labels, LogRow, Seq};
+use tricord_logql::pipeline::{Pipeline, PipelineInput, RequiredLabels};
+use tricord_model::{DeletionSpec, Labels, LogRow, Seq};
 
 use super::LogsQuery;
-use super::entry::ms;
+use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::StreamRows;
+use crate::events::StreamSummary;
 use crate::metrics::deletes::Tombstone;
 
 /// The log deletes of one tenant and shard, compiled for testing individual records.
-pub(crate) struct Deletes(Vec<Delete>);
+pub(crate) struct LogDeleteFilter(Vec<CompiledDelete>);
 
-struct Delete {
-    deletion: Deletion,
+struct CompiledDelete {
+    deletion: DeletionSpec,
     pipeline: Pipeline,
     /// Whether the delete's selectors match the current stream.
-    selects: bool,
+    matches_stream: bool,
 }
 
-impl Deletes {
+impl LogDeleteFilter {
     /// Compiles the log deletes among `tombstones` and ignores the others.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a query is invalid. The primary validated each query, so this indicates
     /// corruption.
     pub(crate) fn new(tombstones: &[Arc<Tombstone>]) -> Result<Self, Error> {
-        let mut all = Vec::new();
+        let mut deletes = Vec::new();
         for tombstone in tombstones {
-            let Some(query) = &tombstone.deletion.logs else { continue };
-            let wrong =
-                |why: &dyn std::fmt::Display| Error::corrupt(format!("a delete of log records: {why}"));
-            let Expr::Log(log) = tricord_logql::parse(query).map_err(|error| wrong(&error))? else {
-                return Err(wrong(&"its query is not for lines"));
+            let Some(query) = &tombstone.deletion.log_query else { continue };
+            let corrupt =
+                |reason: &dyn std::fmt::Display| Error::corrupt(format!("invalid log delete: {reason}"));
+            let Expr::Log(log) = tricord_logql::parse(query).map_err(|error| corrupt(&error))? else {
+                return Err(corrupt(&"expected a log query, found a metric query"));
             };
-            let pipeline = Pipeline::new(&log, None, &Needs::All, 0).map_err(|error| wrong(&error))?;
-            all.push(Delete { deletion: tombstone.deletion.clone(), pipeline, selects: false });
+            let pipeline =
+                Pipeline::new(&log, None, &RequiredLabels::All, 0).map_err(|error| corrupt(&error))?;
+            deletes.push(CompiledDelete {
+                deletion: tombstone.deletion.clone(),
+                pipeline,
+                matches_stream: false,
+            });
         }
-        Ok(Self(all))
+        Ok(Self(deletes))
     }
 
     /// Returns whether there are no deletes.
@@ -52,56 +57,63 @@ impl Deletes {
     }
 
     /// Returns whether a stream may have deleted records between `min_ns` and `max_ns`, inclusive.
-    pub(crate) fn may_hide(&self, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
-        self.0.iter().any(|one| concerns(&one.deletion, labels, min_ns, max_ns))
+    pub(crate) fn may_delete(&self, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
+        self.0.iter().any(|delete| applies_to(&delete.deletion, labels, min_ns, max_ns))
     }
 
     /// Sets the stream for subsequent calls to [`LogDeleteFilter::is_deleted`].
     pub(crate) fn set_stream(&mut self, labels: &Labels) {
-        for one in &mut self.0 {
-            one.selects = one.deletion.matches(labels);
-            if one.selects {
-                one.pipeline.set_stream(labels);
+        for delete in &mut self.0 {
+            delete.matches_stream = delete.deletion.matches(labels);
+            if delete.matches_stream {
+                delete.pipeline.set_stream(labels);
             }
         }
     }
 
     /// Returns whether a record of the current stream is deleted.
-    pub(crate) fn hide(&mut self, row: &LogRow<'_>) -> bool {
-        let record = Record { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
-        self.0.iter_mut().any(|one| {
-            let range = one.deletion.start_ms..=one.deletion.end_ms;
-            one.selects && range.contains(&ms(row.time_ns)) && one.pipeline.run(&record).is_some()
+    pub(crate) fn is_deleted(&mut self, row: &LogRow<'_>) -> bool {
+        let record = PipelineInput { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
+        self.0.iter_mut().any(|delete| {
+            let range = delete.deletion.start_ms..=delete.deletion.end_ms;
+            delete.matches_stream
+                && range.contains(&ns_to_ms(row.time_ns))
+                && delete.pipeline.run(&record).is_some()
         })
     }
 }
 
 /// Returns whether a deletion matches the labels and overlaps the time range of any of `streams`.
-pub(super) fn has_of<'s>(streams: impl IntoIterator<Item = &'s StreamRows>, deletion: &Deletion) -> bool {
-    streams.into_iter().any(|stream| concerns(deletion, &stream.labels, stream.min_ns, stream.max_ns))
+pub(super) fn applies_to_any_stream<'s>(
+    streams: impl IntoIterator<Item = &'s StreamSummary>,
+    deletion: &DeletionSpec,
+) -> bool {
+    streams.into_iter().any(|stream| applies_to(deletion, &stream.labels, stream.min_ns, stream.max_ns))
 }
 
-pub(super) fn concerns(deletion: &Deletion, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
-    deletion.start_ms <= ms(max_ns) && deletion.end_ms >= ms(min_ns) && deletion.matches(labels)
+pub(super) fn applies_to(deletion: &DeletionSpec, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
+    deletion.start_ms <= ns_to_ms(max_ns) && deletion.end_ms >= ns_to_ms(min_ns) && deletion.matches(labels)
 }
 
 /// Returns the log tombstones that may hide records of a generation in `from_ms..end_ms`. The generation
 /// already reflects all deletes up to the entry `applied_through`.
-pub(super) fn hiding(
+pub(super) fn applicable_tombstones(
     tombstones: &[Arc<Tombstone>],
-    after: Seq,
+    applied_through: Seq,
     from_ms: i64,
     end_ms: i64,
 ) -> Vec<Arc<Tombstone>> {
-    let hides = |one: &&Arc<Tombstone>| one.deletion.logs.is_some() && one.hides(after, from_ms, end_ms - 1);
-    tombstones.iter().filter(hides).cloned().collect()
+    let is_applicable = |tombstone: &&Arc<Tombstone>| {
+        tombstone.deletion.log_query.is_some() && tombstone.may_hide(applied_through, from_ms, end_ms - 1)
+    };
+    tombstones.iter().filter(is_applicable).cloned().collect()
 }
 
 impl LogsQuery {
     /// Creates a query for the streams and time range of a deletion.
-    pub(crate) fn of(deletion: &Deletion) -> Self {
-        let ns = |time_ms: i64| time_ms.saturating_mul(1_000_000);
-        let (start_ns, end_ns) = (ns(deletion.start_ms), ns(deletion.end_ms.saturating_add(1)));
+    pub(crate) fn from_deletion(deletion: &DeletionSpec) -> Self {
+        let to_ns = |time_ms: i64| time_ms.saturating_mul(1_000_000);
+        let (start_ns, end_ns) = (to_ns(deletion.start_ms), to_ns(deletion.end_ms.saturating_add(1)));
         Self { matchers: deletion.selectors.clone(), start_ns, end_ns, ..Self::default() }
     }
 }

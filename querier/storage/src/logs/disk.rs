@@ -3,77 +3,87 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tricord_model::Deletion;
+use tricord_model::DeletionSpec;
 
-use super::deletes::has_of;
+use super::deletes::applies_to_any_stream;
 use crate::Error;
-use crate::events::{Header, Heads, Minutes};
-use crate::window::cache::{AllMinutes, Headers, Kind};
+use crate::events::{BlockHeader, MinuteCounts, RowTimes};
+use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockHeaders};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
+use crate::window::keys::{self, KeySection};
 
 impl GenerationReader<'_> {
     /// Returns the number and header of each block. For a compacted generation, `window_index` restricts the
     /// result to one source window.
-    pub(super) fn log_headers(&self, place: Option<u16>) -> Result<Headers, Error> {
-        let (from, to) = self.block_range(Section::LogHeaders, place);
+    pub(super) fn log_headers(&self, window_index: Option<u16>) -> Result<LogBlockHeaders, Error> {
+        let (from, to) = self.block_range(KeySection::LogHeaders, window_index);
         let mut headers = Vec::new();
         self.scan(keys::INDEX, &from, &to, &mut |key, header| {
-            self.bytes.fetch_add(header.len() as u64, Ordering::Relaxed);
-            headers.push((keys::block_number(key)?, Arc::new(Header::read(header)?)));
+            self.bytes_read.fetch_add(header.len() as u64, Ordering::Relaxed);
+            headers.push((keys::block_number(key)?, Arc::new(BlockHeader::read(header)?)));
             Ok(true)
         })?;
         Ok(headers)
     }
 
     /// Returns the per-minute counts for each of `headers`, with `None` for blocks that have no counts.
-    fn log_minutes(&self, place: Option<u16>, headers: &Headers) -> Result<AllMinutes, Error> {
-        let (from, to) = self.block_range(Section::LogMinutes, place);
-        let (mut all, mut blocks) = (vec![None; headers.len()], headers.iter().zip(0..).peekable());
+    fn log_minute_counts(
+        &self,
+        window_index: Option<u16>,
+        headers: &LogBlockHeaders,
+    ) -> Result<BlockMinuteCounts, Error> {
+        let (from, to) = self.block_range(KeySection::LogMinutes, window_index);
+        let (mut counts, mut blocks) = (vec![None; headers.len()], headers.iter().zip(0..).peekable());
         self.scan(keys::DATA, &from, &to, &mut |key, minutes| {
             let number = keys::block_number(key)?;
-            while blocks.next_if(|((other, _), _)| *other < number).is_some() {}
-            if let Some(((_, header), at)) = blocks.next_if(|((other, _), _)| *other == number) {
-                self.bytes.fetch_add(minutes.len() as u64, Ordering::Relaxed);
-                all[at] = Some(Arc::new(Minutes::read(header, minutes)?));
+            while blocks.next_if(|((candidate, _), _)| *candidate < number).is_some() {}
+            if let Some(((_, header), index)) = blocks.next_if(|((candidate, _), _)| *candidate == number) {
+                self.bytes_read.fetch_add(minutes.len() as u64, Ordering::Relaxed);
+                counts[index] = Some(Arc::new(MinuteCounts::read(header, minutes)?));
             }
             Ok(true)
         })?;
-        Ok(all)
+        Ok(counts)
     }
 
     /// Returns a block's encoded per-minute counts, or an empty vector if it has none.
-    pub(super) fn log_minutes_of(&self, number: u32) -> Result<Vec<u8>, Error> {
-        let found = self.get(keys::DATA, &keys::block(self.prefix(), Section::LogMinutes, number))?;
+    pub(super) fn raw_log_minute_counts(&self, number: u32) -> Result<Vec<u8>, Error> {
+        let found = self.get(keys::DATA, &keys::block(self.prefix(), KeySection::LogMinutes, number))?;
         Ok(found.map(|found| found.to_vec()).unwrap_or_default())
     }
 
     /// Like [`Self::log_minute_counts`], but uses the read cache.
-    pub(super) fn known_log_minutes(
+    pub(super) fn cached_log_minute_counts(
         &self,
-        place: Option<u16>,
-        headers: &Headers,
-    ) -> Result<Arc<AllMinutes>, Error> {
-        let mut key = self.key(Kind::LogMinutes);
-        key.number(place.map_or(u64::MAX, u64::from));
-        self.cache.minutes(key.finish(), || self.log_minutes(place, headers))
+        window_index: Option<u16>,
+        headers: &LogBlockHeaders,
+    ) -> Result<Arc<BlockMinuteCounts>, Error> {
+        let mut key = self.cache_key(CacheKeyKind::LogMinutes);
+        key.number(window_index.map_or(u64::MAX, u64::from));
+        self.cache.minutes(key.finish(), || self.log_minute_counts(window_index, headers))
     }
 
     /// Like [`Self::log_headers`], but uses the read cache.
-    pub(super) fn known_log_headers(&self, place: Option<u16>) -> Result<Arc<Headers>, Error> {
-        let mut key = self.key(Kind::LogHeaders);
-        key.number(place.map_or(u64::MAX, u64::from));
-        self.cache.headers(key.finish(), || self.log_headers(place))
+    pub(super) fn cached_log_headers(
+        &self,
+        window_index: Option<u16>,
+    ) -> Result<Arc<LogBlockHeaders>, Error> {
+        let mut key = self.cache_key(CacheKeyKind::LogHeaders);
+        key.number(window_index.map_or(u64::MAX, u64::from));
+        self.cache.headers(key.finish(), || self.log_headers(window_index))
     }
 
     /// Returns whether any block has a stream that matches the selectors and time range of a deletion.
-    pub(crate) fn has_logs_of(&self, deletion: &Deletion) -> Result<bool, Error> {
+    pub(crate) fn has_logs_matching(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
         let headers = self.log_headers(None)?;
-        Ok(headers.iter().any(|(_, header)| has_of(&header.streams, deletion)))
+        Ok(headers.iter().any(|(_, header)| applies_to_any_stream(&header.streams, deletion)))
     }
 
     /// Returns the timestamps of a block's rows.
-    pub(super) fn log_heads(&self, header: &Header, number: u32) -> Result<Heads, Error> {
-        self.told(Heads::read(header, &self.block(keys::DATA, Section::LogHeads, number)?))
+    pub(super) fn log_row_times(&self, header: &BlockHeader, number: u32) -> Result<RowTimes, Error> {
+        self.attribute_corruption(RowTimes::read(
+            header,
+            &self.required_block(keys::DATA, KeySection::LogHeads, number)?,
+        ))
     }
 }

@@ -11,28 +11,29 @@ use std::sync::Arc;
 use tricord_model::logs::{LogRows, LogsChunk};
 use tricord_model::{Labels, Tenant};
 
-use super::entry::ms;
+use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::{Block, BlockWriter, MAX_BYTES};
-use crate::window::flush::{Job, Writer};
-use crate::window::keys::{self, Section};
+use crate::events::{EncodedLogBlock, LogBlockWriter, MAX_BLOCK_BYTES};
+use crate::window::flush::{FlushJob, FlushWriter};
+use crate::window::keys::{self, KeySection};
 
 /// Writes the job's log records that belong to the writer's retention class, and returns their number.
-pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
-    let start_ms = to.of.window_ms;
+pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
+    let start_ms = writer.generation.window_ms;
     let window = start_ms..start_ms.saturating_add(job.window_len_ms);
     let mut count = 0;
-    for (tenant, chunks) in by_tenant(to.of.class, job) {
-        count += write(&keys::tenant(to.of, job.shard, &tenant), &chunks, &window, to)?;
+    for (tenant, chunks) in chunks_by_tenant(writer.generation.class, job) {
+        count +=
+            write_blocks(&keys::tenant(writer.generation, job.shard, &tenant), &chunks, &window, writer)?;
     }
     Ok(count)
 }
 
-fn by_tenant(class: u8, job: &Job) -> BTreeMap<Tenant, Vec<Arc<LogsChunk>>> {
+fn chunks_by_tenant(class: u8, job: &FlushJob) -> BTreeMap<Tenant, Vec<Arc<LogsChunk>>> {
     let mut tenants: BTreeMap<Tenant, Vec<Arc<LogsChunk>>> = BTreeMap::new();
     for memtable in &job.memtables {
-        for (number, chunks) in &memtable.tables.logs.chunks {
-            let Some(tenant) = job.names.tenants.get(number) else { continue };
+        for (tenant_id, chunks) in &memtable.tables.logs.chunks {
+            let Some(tenant) = job.names.tenants.get(tenant_id) else { continue };
             if job.classes.get(tenant) == Some(&class) {
                 tenants.entry(tenant.clone()).or_default().extend(chunks.iter().cloned());
             }
@@ -42,90 +43,91 @@ fn by_tenant(class: u8, job: &Job) -> BTreeMap<Tenant, Vec<Arc<LogsChunk>>> {
 }
 
 /// The label by which streams are grouped. Every stream has it.
-const SERVICE: &str = "service_name";
+const SERVICE_LABEL: &str = "service_name";
 
 /// The number of timestamps to sample per slice when choosing slice boundaries.
-const SAMPLES: usize = 64;
+const SAMPLES_PER_SLICE: usize = 64;
 
 /// The sort order of a record: time slice and stream, timestamp, chunk index, row index.
-type Place = ((u32, u32), i64, u32, u32);
+type SortKey = ((u32, u32), i64, u32, u32);
 
 /// Writes the records of `chunks` that are in `window` as blocks, and returns their number.
-fn write(
+fn write_blocks(
     prefix: &[u8],
     chunks: &[Arc<LogsChunk>],
     window: &Range<i64>,
-    to: &mut Writer,
+    writer: &mut FlushWriter,
 ) -> Result<u64, Error> {
     // Order streams by service, because most queries select a service.
-    let service = |labels: &Labels| labels.get(SERVICE).unwrap_or_default().to_owned();
-    let mut numbers: BTreeMap<&Labels, u32> = BTreeMap::new();
+    let service = |labels: &Labels| labels.get(SERVICE_LABEL).unwrap_or_default().to_owned();
+    let mut stream_ids: BTreeMap<&Labels, u32> = BTreeMap::new();
     for stream in chunks.iter().flat_map(|chunk| chunk.streams()) {
-        numbers.insert(&stream.labels, 0);
+        stream_ids.insert(&stream.labels, 0);
     }
-    let mut streams: Vec<(String, &Labels)> = numbers.keys().map(|of| (service(of), *of)).collect();
+    let mut streams: Vec<(String, &Labels)> =
+        stream_ids.keys().map(|labels| (service(labels), *labels)).collect();
     streams.sort_unstable();
-    for ((_, labels), number) in streams.iter().zip(0..) {
-        numbers.insert(labels, number);
+    for ((_, labels), stream_id) in streams.iter().zip(0..) {
+        stream_ids.insert(labels, stream_id);
     }
-    let opened: Vec<LogRows> = chunks.iter().map(|chunk| chunk.open()).collect::<Result<_, _>>()?;
-    let ends = slices(&opened, window);
-    let mut places: Vec<Place> = Vec::new();
-    for ((chunk, rows), at) in chunks.iter().zip(&opened).zip(0..) {
-        let numbers: Vec<u32> = chunk.streams().iter().map(|stream| numbers[&stream.labels]).collect();
-        for ((stream, time_ns), row) in rows.heads().iter().zip(0..) {
-            if window.contains(&ms(*time_ns)) {
-                let slice = ends.partition_point(|end_ns| end_ns <= time_ns) as u32;
-                places.push(((slice, numbers[*stream as usize]), *time_ns, at, row));
+    let decoded: Vec<LogRows> = chunks.iter().map(|chunk| chunk.decompress()).collect::<Result<_, _>>()?;
+    let boundaries = slice_boundaries(&decoded, window);
+    let mut sort_keys: Vec<SortKey> = Vec::new();
+    for ((chunk, rows), chunk_index) in chunks.iter().zip(&decoded).zip(0..) {
+        let stream_ids: Vec<u32> = chunk.streams().iter().map(|stream| stream_ids[&stream.labels]).collect();
+        for ((stream, time_ns), row) in rows.row_keys().iter().zip(0..) {
+            if window.contains(&ns_to_ms(*time_ns)) {
+                let slice = boundaries.partition_point(|end_ns| end_ns <= time_ns) as u32;
+                sort_keys.push(((slice, stream_ids[*stream as usize]), *time_ns, chunk_index, row));
             }
         }
     }
     // The chunk and row indexes keep records with equal timestamps in arrival order.
-    places.sort_unstable();
-    let (mut block, mut number, mut pairs) = (BlockWriter::new(), 0, Vec::new());
+    sort_keys.sort_unstable();
+    let (mut block, mut number, mut pairs) = (LogBlockWriter::new(), 0, Vec::new());
     let mut last = (0, 0);
-    for ((slice, stream), _, chunk, row) in &places {
+    for ((slice, stream), _, chunk, row) in &sort_keys {
         let (service, labels) = &streams[*stream as usize];
-        let is_other = *slice != last.0 || (*stream != last.1 && *service != streams[last.1 as usize].0);
+        let is_boundary = *slice != last.0 || (*stream != last.1 && *service != streams[last.1 as usize].0);
         last = (*slice, *stream);
-        if block.is_full() || (is_other && block.has_enough()) {
-            put(prefix, number, block.finish()?, to);
+        if block.is_full() || (is_boundary && block.has_min_size()) {
+            put_block(prefix, number, block.finish()?, writer);
             number += 1;
         }
-        block.push(labels, &opened[*chunk as usize].row(*row as usize, |_| true, &mut pairs).1);
+        block.push(labels, &decoded[*chunk as usize].row(*row as usize, |_| true, &mut pairs).1);
     }
     if !block.is_empty() {
-        put(prefix, number, block.finish()?, to);
+        put_block(prefix, number, block.finish()?, writer);
     }
-    Ok(places.len() as u64)
+    Ok(sort_keys.len() as u64)
 }
 
 /// Returns the start timestamp of every slice except the first, chosen so that all slices have about the same
 /// number of records.
-fn slices(opened: &[LogRows], window: &Range<i64>) -> Vec<i64> {
-    let bytes = opened.iter().map(LogRows::line_bytes).sum::<usize>();
+fn slice_boundaries(decoded: &[LogRows], window: &Range<i64>) -> Vec<i64> {
+    let bytes = decoded.iter().map(LogRows::line_bytes).sum::<usize>();
     // The rounded square root of the expected number of blocks.
-    let count = (4 * bytes / MAX_BYTES).isqrt().div_ceil(2);
+    let count = (4 * bytes / MAX_BLOCK_BYTES).isqrt().div_ceil(2);
     if count < 2 {
         return Vec::new();
     }
-    let rows: usize = opened.iter().map(LogRows::len).sum();
-    let times = opened.iter().flat_map(|rows| rows.heads()).map(|(_, time_ns)| *time_ns);
-    let some = times.step_by((rows / (SAMPLES * count)).max(1));
-    let mut some: Vec<i64> = some.filter(|time_ns| window.contains(&ms(*time_ns))).collect();
-    some.sort_unstable();
-    let mut ends: Vec<i64> =
-        (1..count).filter_map(|slice| some.get(slice * some.len() / count).copied()).collect();
-    ends.dedup();
-    ends
+    let rows: usize = decoded.iter().map(LogRows::len).sum();
+    let times = decoded.iter().flat_map(|rows| rows.row_keys()).map(|(_, time_ns)| *time_ns);
+    let sample = times.step_by((rows / (SAMPLES_PER_SLICE * count)).max(1));
+    let mut sample: Vec<i64> = sample.filter(|time_ns| window.contains(&ns_to_ms(*time_ns))).collect();
+    sample.sort_unstable();
+    let mut boundaries: Vec<i64> =
+        (1..count).filter_map(|slice| sample.get(slice * sample.len() / count).copied()).collect();
+    boundaries.dedup();
+    boundaries
 }
 
-fn put(prefix: &[u8], number: u32, block: Block, to: &mut Writer) {
-    to.put_index(keys::block(prefix, Section::LogHeaders, number), block.header);
-    to.put_index(keys::block(prefix, Section::LogFilters, number), block.filter);
-    if !block.minutes.is_empty() {
-        to.put_data(keys::block(prefix, Section::LogMinutes, number), block.minutes);
+fn put_block(prefix: &[u8], number: u32, block: EncodedLogBlock, writer: &mut FlushWriter) {
+    writer.put_index(keys::block(prefix, KeySection::LogHeaders, number), block.header);
+    writer.put_index(keys::block(prefix, KeySection::LogFilters, number), block.filter);
+    if !block.minute_counts.is_empty() {
+        writer.put_data(keys::block(prefix, KeySection::LogMinutes, number), block.minute_counts);
     }
-    to.put_data(keys::block(prefix, Section::LogHeads, number), block.heads);
-    to.put_data(keys::block(prefix, Section::LogTexts, number), block.texts);
+    writer.put_data(keys::block(prefix, KeySection::LogHeads, number), block.row_times);
+    writer.put_data(keys::block(prefix, KeySection::LogTexts, number), block.texts);
 }

@@ -8,22 +8,22 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tricord_logql::ast::{Expr, LogExpr};
-use tricord_logql::pipeline::{Needs, Pipeline};
-use tricord_model::codec::{CodecError, Reader as Input, Writer};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels};
+use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
 use tricord_model::logs::LogsChunk;
-use tricord_model::{Deletion, PastLogs, Tenant};
+use tricord_model::{DeletionSpec, ExpiredLogs, Tenant};
 
-use super::Deletes;
-use super::deletes::concerns;
-use super::table::without;
+use super::LogDeleteFilter;
+use super::deletes::applies_to;
+use super::table::remove_deleted;
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::compact::ShardSources;
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
-use crate::{Error, Reader};
+use crate::window::keys::{self, KeySection};
+use crate::{Error, StoreReader};
 
 /// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
@@ -32,65 +32,84 @@ const VERSION: u8 = 1;
 ///
 /// # Errors
 /// A message that explains why the query is invalid.
-pub fn read_rule(selector: &str) -> Result<LogExpr, String> {
+pub fn parse_retention_selector(selector: &str) -> Result<LogExpr, String> {
     match tricord_logql::parse(selector).map_err(|error| error.0)? {
-        Expr::Log(log) => Pipeline::new(&log, None, &Needs::All, 0).map(|_| log).map_err(|error| error.0),
-        Expr::Metric(_) => Err("it must select lines, not numbers".to_owned()),
+        Expr::Log(log) => {
+            Pipeline::new(&log, None, &RequiredLabels::All, 0).map(|_| log).map_err(|error| error.0)
+        }
+        Expr::Metric(_) => Err("expected a log query, found a metric query".to_owned()),
     }
 }
 
 /// Converts retention rules to tombstones that delete all matching records before each rule's cutoff.
-fn deletes(tenant: &Tenant, past: &[PastLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
-    let delete = |past: &PastLogs| {
-        let log = read_rule(&past.selector)
-            .map_err(|why| Error::Invalid(format!("retention_logs, {}: {why}", past.selector)))?;
-        let (start_ms, end_ms, logs) = (i64::MIN, past.before_ms.saturating_sub(1), Some(log.to_string()));
-        let deletion =
-            Deletion { selectors: vec![log.matchers], start_ms, end_ms, logs, ..Deletion::default() };
-        Ok(Arc::new(Tombstone::of_rule(tenant.clone(), deletion)))
+fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
+    let to_tombstone = |rule: &ExpiredLogs| {
+        let log = parse_retention_selector(&rule.selector)
+            .map_err(|reason| Error::Invalid(format!("retention_logs, {}: {reason}", rule.selector)))?;
+        let (start_ms, end_ms, logs) = (i64::MIN, rule.before_ms.saturating_sub(1), Some(log.to_string()));
+        let deletion = DeletionSpec {
+            selectors: vec![log.matchers],
+            start_ms,
+            end_ms,
+            log_query: logs,
+            ..DeletionSpec::default()
+        };
+        Ok(Arc::new(Tombstone::from_retention_rule(tenant.clone(), deletion)))
     };
-    past.iter().map(delete).collect()
+    rules.iter().map(to_tombstone).collect()
 }
 
-impl Reader {
+impl StoreReader {
     /// Makes the reader hide the log records that `rules` have expired.
     ///
     /// # Errors
     /// [`Error::Invalid`] if a rule's query is invalid.
-    pub fn without_logs(mut self, past: &[PastLogs]) -> Result<Self, Error> {
-        self.past_logs = deletes(&self.tenant, past)?;
+    pub fn with_log_retention(mut self, rules: &[ExpiredLogs]) -> Result<Self, Error> {
+        self.log_retention_tombstones = to_tombstones(&self.tenant, rules)?;
         Ok(self)
     }
 
     /// Returns an in-memory chunk without its expired records, or `None` if all have expired. This is rarely
     /// needed, because usually only late records are that old.
-    pub(super) fn not_past(&self, chunk: Arc<LogsChunk>) -> Result<Option<Arc<LogsChunk>>, Error> {
-        let hides = |one: &&Arc<Tombstone>| {
+    pub(super) fn remove_expired(&self, chunk: Arc<LogsChunk>) -> Result<Option<Arc<LogsChunk>>, Error> {
+        let is_applicable = |tombstone: &&Arc<Tombstone>| {
             let mut streams = chunk.streams().iter();
-            streams.any(|stream| concerns(&one.deletion, &stream.labels, stream.min_ns, stream.max_ns))
+            streams
+                .any(|stream| applies_to(&tombstone.deletion, &stream.labels, stream.min_ns, stream.max_ns))
         };
-        let hiding: Vec<_> = self.past_logs.iter().filter(hides).cloned().collect();
-        if hiding.is_empty() { Ok(Some(chunk)) } else { without(&chunk, &mut Deletes::new(&hiding)?) }
+        let tombstones: Vec<_> =
+            self.log_retention_tombstones.iter().filter(is_applicable).cloned().collect();
+        if tombstones.is_empty() {
+            Ok(Some(chunk))
+        } else {
+            remove_deleted(&chunk, &mut LogDeleteFilter::new(&tombstones)?)
+        }
     }
 }
 
 impl GenerationReader<'_> {
     /// Returns `deletes` without the retention rules that have already been applied to this generation.
-    pub(super) fn not_carried_out(&self, deletes: &[Arc<Tombstone>]) -> Result<Vec<Arc<Tombstone>>, Error> {
-        let mut left = deletes.to_vec();
-        if left.iter().any(|one| one.is_of_rule())
-            && let Some(noted) = self.get(keys::INDEX, &keys::section(self.prefix(), Section::LogRules))?
+    pub(super) fn pending_tombstones(
+        &self,
+        deletes: &[Arc<Tombstone>],
+    ) -> Result<Vec<Arc<Tombstone>>, Error> {
+        let mut pending = deletes.to_vec();
+        if pending.iter().any(|tombstone| tombstone.is_retention_rule())
+            && let Some(applied) =
+                self.get(keys::INDEX, &keys::section(self.prefix(), KeySection::LogRules))?
         {
-            let noted = self.told(decode(&noted).map_err(Error::from))?;
-            left.retain(|one| !one.is_of_rule() || !noted.contains(&one.deletion.logs));
+            let applied = self.attribute_corruption(decode(&applied).map_err(Error::from))?;
+            pending.retain(|tombstone| {
+                !tombstone.is_retention_rule() || !applied.contains(&tombstone.deletion.log_query)
+            });
         }
-        Ok(left)
+        Ok(pending)
     }
 }
 
 /// Returns tombstones for the tenant's retention rules that have expired all matching records before
 /// `end_ms`.
-pub(super) fn past_logs(
+pub(super) fn expired_rule_tombstones(
     core: &StoreCore,
     tenant: &Tenant,
     end_ms: i64,
@@ -98,15 +117,15 @@ pub(super) fn past_logs(
 ) -> Result<Vec<Arc<Tombstone>>, Error> {
     // Allow a margin for queries that started earlier or use a slower clock.
     let now_ms = now_ms.saturating_sub(core.config.window_ms);
-    let mut past = core.config.retention.past_logs(tenant, now_ms);
-    past.retain(|rule| rule.before_ms >= end_ms);
-    deletes(tenant, &past)
+    let mut rules = core.config.retention.expired_logs(tenant, now_ms);
+    rules.retain(|rule| rule.before_ms >= end_ms);
+    to_tombstones(tenant, &rules)
 }
 
 /// Returns whether a shard's generations, which end before `end_ms`, have streams with expired records.
-pub(crate) fn has_past_logs(
+pub(crate) fn has_expired_logs(
     core: &StoreCore,
-    part: &ShardSources,
+    shard: &ShardSources,
     end_ms: i64,
     now_ms: i64,
 ) -> Result<bool, Error> {
@@ -114,13 +133,13 @@ pub(crate) fn has_past_logs(
         return Ok(false);
     }
     let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
-    for tenant in part.tenants(core.source())? {
-        let past = past_logs(core, &tenant, end_ms, now_ms)?;
-        for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
-            let disk =
-                GenerationReader::new(core.read_context(), &cache, *of, part.handle.id, &tenant, &bytes);
-            for one in disk.not_carried_out(&past)? {
-                if disk.has_logs_of(&one.deletion)? {
+    for tenant in shard.tenants(core.source())? {
+        let expired = expired_rule_tombstones(core, &tenant, end_ms, now_ms)?;
+        for source in shard.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
+            let reader =
+                GenerationReader::new(core.read_context(), &cache, *source, shard.handle.id, &tenant, &bytes);
+            for tombstone in reader.pending_tombstones(&expired)? {
+                if reader.has_logs_matching(&tombstone.deletion)? {
                     return Ok(true);
                 }
             }
@@ -134,15 +153,16 @@ pub(super) fn encode(rules: &[Arc<Tombstone>]) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     let out = &mut Writer::new(&mut bytes);
     out.u64(rules.len() as u64);
-    rules.iter().for_each(|rule| out.str(rule.deletion.logs.as_deref().unwrap_or_default()));
+    rules.iter().for_each(|rule| out.str(rule.deletion.log_query.as_deref().unwrap_or_default()));
     bytes
 }
 
 fn decode(bytes: &[u8]) -> Result<Vec<Option<String>>, CodecError> {
-    let input = &mut Input::new(bytes);
+    let input = &mut ByteReader::new(bytes);
     if input.u8()? != VERSION {
         return Err(CodecError::Invalid(
-            "a list of rules has an unknown version: it may be of a newer build",
+            "list of applied retention rules has an unknown format version; it may have been written by \
+             a newer Tricord version",
         ));
     }
     (0..input.count(1)?).map(|_| Ok(Some(input.str()?.to_owned()))).collect()

@@ -6,44 +6,48 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tricord_model::logs::{LogsChunk, LogsWriter};
 
-use super::Deletes;
+use super::LogDeleteFilter;
 use crate::Error;
 
 /// The estimated memory usage of each stream in a chunk, excluding its labels, in bytes.
-const STREAM_BYTES: usize = 160;
+const STREAM_OVERHEAD_BYTES: usize = 160;
 
 /// The log data of a memtable.
 #[derive(Clone, Default)]
-pub(crate) struct Table {
+pub(crate) struct LogTable {
     /// Each tenant's chunks, in WAL order. A chunk with records in several windows is shared by the tables of
     /// those windows.
     pub(crate) chunks: BTreeMap<u32, Vec<Arc<LogsChunk>>>,
     /// The estimated memory usage in bytes.
     pub(crate) bytes: usize,
     /// The uncompressed size of the records in bytes.
-    pub(crate) inflated: u64,
+    pub(crate) uncompressed_bytes: u64,
 }
 
-impl Table {
+impl LogTable {
     /// Appends a chunk.
     pub(crate) fn push(&mut self, tenant: u32, chunk: Arc<LogsChunk>) {
-        self.bytes += size(&chunk);
-        self.inflated += inflated(&chunk);
+        self.bytes += memory_size(&chunk);
+        self.uncompressed_bytes += uncompressed_size(&chunk);
         self.chunks.entry(tenant).or_default().push(chunk);
     }
 
     /// Returns whether `deletes` may match any of the tenant's records.
-    pub(crate) fn has_any(&self, tenant: u32, deletes: &Deletes) -> bool {
-        self.chunks.get(&tenant).into_iter().flatten().any(|chunk| may_have(chunk, deletes))
+    pub(crate) fn may_have_deleted(&self, tenant: u32, deletes: &LogDeleteFilter) -> bool {
+        self.chunks.get(&tenant).into_iter().flatten().any(|chunk| may_have_deleted_records(chunk, deletes))
     }
 
     /// Removes the tenant's records that match `deletes`.
-    pub(crate) fn delete(&mut self, tenant: u32, deletes: &mut Deletes) -> Result<(), Error> {
+    pub(crate) fn delete(&mut self, tenant: u32, deletes: &mut LogDeleteFilter) -> Result<(), Error> {
         for chunk in self.chunks.remove(&tenant).unwrap_or_default() {
-            self.bytes = self.bytes.saturating_sub(size(&chunk));
-            self.inflated = self.inflated.saturating_sub(inflated(&chunk));
-            let left = if may_have(&chunk, deletes) { without(&chunk, deletes)? } else { Some(chunk) };
-            if let Some(chunk) = left {
+            self.bytes = self.bytes.saturating_sub(memory_size(&chunk));
+            self.uncompressed_bytes = self.uncompressed_bytes.saturating_sub(uncompressed_size(&chunk));
+            let remaining = if may_have_deleted_records(&chunk, deletes) {
+                remove_deleted(&chunk, deletes)?
+            } else {
+                Some(chunk)
+            };
+            if let Some(chunk) = remaining {
                 self.push(tenant, chunk);
             }
         }
@@ -51,39 +55,43 @@ impl Table {
     }
 }
 
-fn size(chunk: &LogsChunk) -> usize {
-    chunk.encoded().len() + chunk.streams().len() * STREAM_BYTES
+fn memory_size(chunk: &LogsChunk) -> usize {
+    chunk.encoded().len() + chunk.streams().len() * STREAM_OVERHEAD_BYTES
 }
 
-fn inflated(chunk: &LogsChunk) -> u64 {
+fn uncompressed_size(chunk: &LogsChunk) -> u64 {
     chunk.streams().iter().map(|stream| stream.bytes).sum()
 }
 
-fn may_have(chunk: &LogsChunk, deletes: &Deletes) -> bool {
-    chunk.streams().iter().any(|stream| deletes.may_hide(&stream.labels, stream.min_ns, stream.max_ns))
+fn may_have_deleted_records(chunk: &LogsChunk, deletes: &LogDeleteFilter) -> bool {
+    chunk.streams().iter().any(|stream| deletes.may_delete(&stream.labels, stream.min_ns, stream.max_ns))
 }
 
 /// Returns the chunk without its deleted records, or `None` if all are deleted.
-pub(super) fn without(
+pub(super) fn remove_deleted(
     chunk: &Arc<LogsChunk>,
-    deletes: &mut Deletes,
+    deletes: &mut LogDeleteFilter,
 ) -> Result<Option<Arc<LogsChunk>>, Error> {
-    let (mut left, mut last) = (LogsWriter::new(), None);
+    let (mut remaining, mut last_stream) = (LogsWriter::new(), None);
     let labels: Vec<Vec<(&str, &str)>> =
-        chunk.streams().iter().map(|of| of.labels.iter().collect()).collect();
-    let rows = chunk.open()?;
+        chunk.streams().iter().map(|stream| stream.labels.iter().collect()).collect();
+    let rows = chunk.decompress()?;
     rows.for_each(|stream, row| {
-        let at = stream as usize;
-        if last != Some(stream) {
-            deletes.set_stream(&chunk.streams()[at].labels);
-            last = Some(stream);
+        let index = stream as usize;
+        if last_stream != Some(stream) {
+            deletes.set_stream(&chunk.streams()[index].labels);
+            last_stream = Some(stream);
         }
-        if !deletes.hide(row) {
-            left.push(&labels[at], row);
+        if !deletes.is_deleted(row) {
+            remaining.push(&labels[index], row);
         }
     });
-    if left.rows() == rows.len() {
+    if remaining.rows() == rows.len() {
         return Ok(Some(Arc::clone(chunk)));
     }
-    if left.is_empty() { Ok(None) } else { Ok(Some(Arc::new(LogsChunk::read(Bytes::from(left.finish()))?))) }
+    if remaining.is_empty() {
+        Ok(None)
+    } else {
+        Ok(Some(Arc::new(LogsChunk::read(Bytes::from(remaining.finish()))?)))
+    }
 }

@@ -1,39 +1,44 @@
 //! Passes the records of a chunk or block to a visitor, decoding only the parts that the query needs.
 
-use tricord_logql::pipeline::{Amount, Reads, Shortener, Text, Weighed};
+use tricord_logql::pipeline::{LineProjector, NumericLabel, NumericMatch, RequiredColumns, TextUsage};
 use tricord_model::LogRow;
-use tricord_model::logs::{LogsChunk, PATTERN};
+use tricord_model::logs::{LogsChunk, PATTERN_LABEL};
 
-use super::minutes::Sums;
-use super::reader::{Block, Place, Source, within};
-use super::{Alike, Beside, Deletes, LogsQuery, LogsVisitor};
-use crate::columns::metadata::{Metadata, Names, Pairs, Values};
-use crate::events::{BlockShorts, Heads, Lengths, Lines, Passes, Patterns, Searcher, Shorts, pattern, text};
-use crate::window::keys::{self, Section};
-use crate::{Error, Reader};
+use super::minutes::MinuteTotals;
+use super::reader::{RecordLocation, RecordSource, SelectedBlock, is_within_window};
+use super::{LogDeleteFilter, LogsQuery, LogsVisitor, RecordInfo, RecordRun};
+use crate::columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
+use crate::events::{
+    BlockMatcher, BlockProjection, LineLengths, LineReader, MatchResult, PatternCache, ProjectionCache,
+    RowTimes, line_as_str, line_pattern,
+};
+use crate::window::keys::{self, KeySection};
+use crate::{Error, StoreReader};
 
-impl Reader {
-    pub(super) fn visit(
+impl StoreReader {
+    pub(super) fn visit_source(
         &self,
         query: &LogsQuery,
         window: (i64, i64),
-        source: Source<'_>,
-        (shorts, sums): (&mut Shorts<'_>, &mut Sums),
+        source: RecordSource<'_>,
+        (projections, minute_totals): (&mut ProjectionCache<'_>, &mut MinuteTotals),
         visitor: &mut dyn LogsVisitor,
     ) -> Result<(), Error> {
-        match source.place {
-            Place::Chunk(chunk, wanted) => {
-                sums.tell(visitor)?;
-                visit_chunk(query, window, (&chunk, &wanted), source.order, visitor)
+        match source.location {
+            RecordLocation::Chunk(chunk, selected) => {
+                minute_totals.emit(visitor)?;
+                visit_chunk(query, window, (&chunk, &selected), source.order, visitor)
             }
-            Place::Block(block) => match &block.minutes {
-                Some(minutes) if !minutes.others.iter().any(|name| query.reads.has(name)) => {
-                    let disk = self.disk(block.of, block.handle.id);
-                    disk.told(sums.add(query, &block, minutes, visitor))
+            RecordLocation::Block(block) => match &block.minute_counts {
+                Some(minute_counts)
+                    if !minute_counts.other_names.iter().any(|name| query.reads.needs_metadata(name)) =>
+                {
+                    let reader = self.generation_reader(block.generation, block.handle.id);
+                    reader.attribute_corruption(minute_totals.add(query, &block, minute_counts, visitor))
                 }
                 _ => {
-                    sums.tell(visitor)?;
-                    self.visit_block(query, &block, source.order, (shorts, visitor))
+                    minute_totals.emit(visitor)?;
+                    self.visit_block(query, &block, source.order, (projections, visitor))
                 }
             },
         }
@@ -42,58 +47,65 @@ impl Reader {
     fn visit_block(
         &self,
         query: &LogsQuery,
-        block: &Block<'_>,
+        block: &SelectedBlock<'_>,
         order: u64,
-        (shorts, visitor): (&mut Shorts<'_>, &mut dyn LogsVisitor),
+        (projections, visitor): (&mut ProjectionCache<'_>, &mut dyn LogsVisitor),
     ) -> Result<(), Error> {
-        let Block { handle, of, number, header, tombstones, .. } = block;
-        let (disk, reads) = (self.disk(*of, handle.id), &query.reads);
-        let heads = disk.block(keys::DATA, Section::LogHeads, *number)?;
-        let texts = disk.block(keys::DATA, Section::LogTexts, *number)?;
-        let metadata = disk.told(Metadata::read(header, &texts))?;
+        let SelectedBlock { handle, generation, number, header, tombstones, .. } = block;
+        let (reader, reads) = (self.generation_reader(*generation, handle.id), &query.reads);
+        let row_times = reader.required_block(keys::DATA, KeySection::LogHeads, *number)?;
+        let texts = reader.required_block(keys::DATA, KeySection::LogTexts, *number)?;
+        let metadata = reader.attribute_corruption(MetadataReader::read(header, &texts))?;
         let lengths = match reads.text {
-            Text::Length => Some(disk.told(Lengths::read(header, &heads))?),
+            TextUsage::Length => Some(reader.attribute_corruption(LineLengths::read(header, &row_times))?),
             _ => None,
         };
-        let read = metadata.names(|name| reads.has(name));
-        let heads = disk.told(Heads::read(header, &heads))?;
-        let mut rows = Rows {
+        let read_names = metadata.select_names(|name| reads.needs_metadata(name));
+        let row_times = reader.attribute_corruption(RowTimes::read(header, &row_times))?;
+        let mut scanner = BlockScanner {
             query,
-            all: metadata.names(|_| true),
-            read,
-            filtered: metadata.names(|name| reads.filtered.iter().any(|filtered| filtered == name)),
+            all_names: metadata.select_names(|_| true),
+            read_names,
+            filtered_names: metadata
+                .select_names(|name| reads.filter_labels.iter().any(|filtered| filtered == name)),
             metadata,
             lengths,
-            lines: disk.told(Lines::read(header, &texts))?,
-            search: Searcher::new(&query.lines),
-            knows_alike: visitor.knows_alike(),
-            deletes: Deletes::new(tombstones)?,
+            lines: reader.attribute_corruption(LineReader::read(header, &texts))?,
+            matcher: BlockMatcher::new(&query.line_filters),
+            supports_runs: visitor.supports_runs(),
+            deletes: LogDeleteFilter::new(tombstones)?,
             amount: None,
-            shorts: BlockShorts::default(),
-            patterns: wants_pattern(reads).then(Patterns::default),
+            block_projection: BlockProjection::default(),
+            patterns: wants_pattern(reads).then(PatternCache::default),
             line: Vec::new(),
-            values: Values::default(),
+            values: MetadataBuffer::default(),
         };
         for stream in block.streams() {
-            let (times, wanted) = (&heads.times[stream.rows.clone()], visitor.times());
+            let (times, visitor_range) = (&row_times.times[stream.rows.clone()], visitor.time_range());
             let (from_ns, until_ns) =
-                (query.start_ns.max(wanted.0), query.end_ns.min(wanted.1.saturating_add(1)));
+                (query.start_ns.max(visitor_range.0), query.end_ns.min(visitor_range.1.saturating_add(1)));
             let first = stream.rows.start + times.partition_point(|time_ns| *time_ns < from_ns);
             let end = stream.rows.start + times.partition_point(|time_ns| *time_ns < until_ns);
             if first >= end {
                 continue;
             }
-            visitor.stream(&stream.labels);
-            rows.deletes.set_stream(&stream.labels);
+            visitor.start_stream(&stream.labels);
+            scanner.deletes.set_stream(&stream.labels);
             // A stream label or metadata with the same name takes precedence over the parsed label, which
             // disables the numeric fast path.
-            rows.amount = query.shortener.as_ref().and_then(Shortener::amount).filter(|amount| {
-                stream.labels.get(amount.label()).is_none() && !rows.metadata.has(amount.label())
+            scanner.amount = query.projector.as_ref().and_then(LineProjector::amount).filter(|amount| {
+                stream.labels.get(amount.label()).is_none() && !scanner.metadata.has_name(amount.label())
             });
-            rows.metadata.enter(first..end);
-            rows.lines.enter(first..end);
-            for at in in_order(first..end, query.forward) {
-                disk.told(rows.visit(at, heads.times[at], order | at as u64, shorts, visitor))?;
+            scanner.metadata.seek(first..end);
+            scanner.lines.seek(first..end);
+            for row in in_scan_order(first..end, query.forward) {
+                reader.attribute_corruption(scanner.visit_row(
+                    row,
+                    row_times.times[row],
+                    order | row as u64,
+                    projections,
+                    visitor,
+                ))?;
             }
         }
         Ok(())
@@ -101,178 +113,190 @@ impl Reader {
 }
 
 /// The decoders and buffers for scanning the rows of one block.
-struct Rows<'a> {
+struct BlockScanner<'a> {
     query: &'a LogsQuery,
-    metadata: Metadata<'a>,
-    all: Names,
-    read: Names,
-    filtered: Names,
+    metadata: MetadataReader<'a>,
+    all_names: NameSet,
+    read_names: NameSet,
+    filtered_names: NameSet,
     /// `None` unless the query reads only the lengths of lines.
-    lengths: Option<Lengths>,
-    lines: Lines<'a>,
-    search: Searcher<'a>,
-    knows_alike: bool,
-    deletes: Deletes,
+    lengths: Option<LineLengths>,
+    lines: LineReader<'a>,
+    matcher: BlockMatcher<'a>,
+    supports_runs: bool,
+    deletes: LogDeleteFilter,
     /// The numeric label that the query unwraps or compares. `None` if there is none, or if a stream label or
     /// metadata has the same name.
-    amount: Option<&'a Amount>,
-    shorts: BlockShorts,
+    amount: Option<&'a NumericLabel>,
+    block_projection: BlockProjection,
     /// `None` unless the query reads patterns.
-    patterns: Option<Patterns>,
+    patterns: Option<PatternCache>,
     line: Vec<u8>,
-    values: Values,
+    values: MetadataBuffer,
 }
 
-impl Rows<'_> {
-    fn visit(
+impl BlockScanner<'_> {
+    fn visit_row(
         &mut self,
-        at: usize,
+        row: usize,
         time_ns: i64,
         order: u64,
-        shorts: &mut Shorts<'_>,
+        projections: &mut ProjectionCache<'_>,
         visitor: &mut dyn LogsVisitor,
     ) -> Result<(), Error> {
-        if !visitor.takes(time_ns, order) || (!self.deletes.is_empty() && self.is_deleted(at, time_ns)?) {
+        if !visitor.accepts(time_ns, order) || (!self.deletes.is_empty() && self.is_deleted(row, time_ns)?) {
             return Ok(());
         }
         let reads = &self.query.reads;
-        let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(at));
-        let passes = self.search.passes(&mut self.lines, at, time_ns)?;
-        if passes == Passes::No {
+        let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(row));
+        let line_match = self.matcher.match_row(&mut self.lines, row, time_ns)?;
+        if line_match == MatchResult::No {
             return Ok(());
         }
-        let weighed = match self.amount {
-            Some(amount) => self.shorts.weigh(shorts, &mut self.lines, (at, time_ns), amount)?,
+        let number_match = match self.amount {
+            Some(amount) => {
+                self.block_projection.evaluate_number(projections, &mut self.lines, (row, time_ns), amount)?
+            }
             None => None,
         };
-        let kind = match passes {
-            _ if weighed == Some(Weighed::No) => return Ok(()),
-            Passes::Yes if self.knows_alike => self.metadata.kind(at, &self.read)?,
+        let run_key = match line_match {
+            _ if number_match == Some(NumericMatch::Dropped) => return Ok(()),
+            MatchResult::Yes if self.supports_runs => self.metadata.value_code(row, &self.read_names)?,
             _ => None,
         };
-        let kind = match kind {
-            Some(kind) if self.patterns.is_some() => {
-                let is_shared = self.template_pattern(at, time_ns)?.is_some();
-                Patterns::kind(&self.lines, at, kind).filter(|_| is_shared && reads.text != Text::Whole)
+        let run_key = match run_key {
+            Some(run_key) if self.patterns.is_some() => {
+                let is_shared = self.template_pattern(row, time_ns)?.is_some();
+                PatternCache::run_key(&self.lines, row, run_key)
+                    .filter(|_| is_shared && reads.text != TextUsage::Full)
             }
-            Some(kind) if reads.text == Text::Whole => {
-                self.shorts.kind(shorts, &mut self.lines, at, (kind, weighed.is_some()))?
-            }
-            kind => kind,
+            Some(run_key) if reads.text == TextUsage::Full => self.block_projection.run_key(
+                projections,
+                &mut self.lines,
+                row,
+                (run_key, number_match.is_some()),
+            )?,
+            run_key => run_key,
         };
-        if let Some(kind) = kind {
-            let value = if let Some(Weighed::Yes(value)) = weighed { value } else { 0.0 };
-            let alike = Alike { time_ns, records: 1, line_bytes: line_bytes as u64, order, value };
-            if visitor.again(kind, alike) {
+        if let Some(run_key) = run_key {
+            let value = if let Some(NumericMatch::Passed(value)) = number_match { value } else { 0.0 };
+            let run = RecordRun { time_ns, records: 1, line_bytes: line_bytes as u64, order, value };
+            if visitor.visit_run(run_key, run) {
                 return Ok(());
             }
         }
-        if !reads.filtered.is_empty() {
-            self.metadata.load(at, &self.filtered, &mut self.values)?;
-            if !visitor.passes(&self.metadata.pairs(&self.values)?) {
+        if !reads.filter_labels.is_empty() {
+            self.metadata.load(row, &self.filtered_names, &mut self.values)?;
+            if !visitor.matches_metadata(&self.metadata.pairs(&self.values)?) {
                 return Ok(());
             }
         }
-        let pattern = self.pattern(at, time_ns)?;
+        let pattern = self.row_pattern(row, time_ns)?;
         self.line.clear();
-        let is_short = passes == Passes::Yes
-            && reads.text == Text::Whole
-            && self.shorts.append(shorts, &mut self.lines, (at, time_ns), &mut self.line)?;
-        if !is_short && (passes == Passes::Perhaps || reads.text == Text::Whole) {
-            self.lines.append(at, time_ns, &mut self.line)?;
+        let is_projected = line_match == MatchResult::Yes
+            && reads.text == TextUsage::Full
+            && self.block_projection.append_line(
+                projections,
+                &mut self.lines,
+                (row, time_ns),
+                &mut self.line,
+            )?;
+        if !is_projected && (line_match == MatchResult::Maybe || reads.text == TextUsage::Full) {
+            self.lines.append_line(row, time_ns, &mut self.line)?;
         }
-        let mut line = text(&self.line)?;
-        if passes == Passes::Perhaps && !self.query.lines.passes(line) {
+        let mut line = line_as_str(&self.line)?;
+        if line_match == MatchResult::Maybe && !self.query.line_filters.matches(line) {
             return Ok(());
         }
-        if reads.text != Text::Whole {
+        if reads.text != TextUsage::Full {
             line = "";
         }
-        self.metadata.load(at, &self.read, &mut self.values)?;
+        self.metadata.load(row, &self.read_names, &mut self.values)?;
         let mut metadata = self.metadata.pairs(&self.values)?;
-        metadata.extend(pattern.as_deref().map(|pattern| (PATTERN, pattern)));
-        let has_value = weighed.is_some();
-        visitor.row(
+        metadata.extend(pattern.as_deref().map(|pattern| (PATTERN_LABEL, pattern)));
+        let has_value = number_match.is_some();
+        visitor.visit_row(
             &LogRow { time_ns, line, metadata: &metadata },
-            Beside { line_bytes, order, kind, has_value },
+            RecordInfo { line_bytes, order, run_key, has_value },
         )
     }
 
     /// Returns the pattern that a row shares with all rows of its template, if there is one.
-    fn template_pattern(&mut self, at: usize, time_ns: i64) -> Result<Option<&str>, Error> {
+    fn template_pattern(&mut self, row: usize, time_ns: i64) -> Result<Option<&str>, Error> {
         match &mut self.patterns {
-            Some(patterns) => patterns.of(&mut self.lines, at, time_ns),
+            Some(patterns) => patterns.row_pattern(&mut self.lines, row, time_ns),
             None => Ok(None),
         }
     }
 
     /// Returns a row's log pattern, or `None` if the query does not read patterns.
-    fn pattern(&mut self, at: usize, time_ns: i64) -> Result<Option<String>, Error> {
+    fn row_pattern(&mut self, row: usize, time_ns: i64) -> Result<Option<String>, Error> {
         if self.patterns.is_none() {
             return Ok(None);
         }
-        if let Some(known) = self.template_pattern(at, time_ns)? {
-            return Ok(Some(known.to_owned()));
+        if let Some(shared) = self.template_pattern(row, time_ns)? {
+            return Ok(Some(shared.to_owned()));
         }
         let mut line = Vec::new();
-        self.lines.append(at, time_ns, &mut line)?;
-        text(&line).map(|line| Some(pattern(line)))
+        self.lines.append_line(row, time_ns, &mut line)?;
+        line_as_str(&line).map(|line| Some(line_pattern(line)))
     }
 
-    fn is_deleted(&mut self, at: usize, time_ns: i64) -> Result<bool, Error> {
+    fn is_deleted(&mut self, row: usize, time_ns: i64) -> Result<bool, Error> {
         self.line.clear();
-        self.lines.append(at, time_ns, &mut self.line)?;
-        self.metadata.load(at, &self.all, &mut self.values)?;
+        self.lines.append_line(row, time_ns, &mut self.line)?;
+        self.metadata.load(row, &self.all_names, &mut self.values)?;
         let metadata = &self.metadata.pairs(&self.values)?;
-        Ok(self.deletes.hide(&LogRow { time_ns, line: text(&self.line)?, metadata }))
+        Ok(self.deletes.is_deleted(&LogRow { time_ns, line: line_as_str(&self.line)?, metadata }))
     }
 }
 
 /// Returns whether the query explicitly reads the pattern label.
-pub(super) fn wants_pattern(reads: &Reads) -> bool {
-    reads.metadata.as_ref().is_some_and(|names| names.iter().any(|name| name == PATTERN))
+pub(super) fn wants_pattern(reads: &RequiredColumns) -> bool {
+    reads.metadata.as_ref().is_some_and(|names| names.iter().any(|name| name == PATTERN_LABEL))
 }
 
 fn visit_chunk(
     query: &LogsQuery,
     window: (i64, i64),
-    (chunk, wanted): (&LogsChunk, &[bool]),
+    (chunk, selected): (&LogsChunk, &[bool]),
     order: u64,
     visitor: &mut dyn LogsVisitor,
 ) -> Result<(), Error> {
     let reads = &query.reads;
-    let (rows, mut pairs) = (chunk.open()?, Vec::new());
+    let (rows, mut pairs) = (chunk.decompress()?, Vec::new());
     // Group the rows by stream, because visitors do setup work for each stream.
-    let mut places: Vec<(u32, u32)> = Vec::new();
-    for ((stream, time_ns), at) in rows.heads().iter().zip(0..) {
-        let is_wanted = wanted[*stream as usize] && query.covers(*time_ns, *time_ns);
-        if is_wanted && within(window, *time_ns, *time_ns) {
-            places.push((*stream, at));
+    let mut row_refs: Vec<(u32, u32)> = Vec::new();
+    for ((stream, time_ns), row) in rows.row_keys().iter().zip(0..) {
+        let is_selected = selected[*stream as usize] && query.covers(*time_ns, *time_ns);
+        if is_selected && is_within_window(window, *time_ns, *time_ns) {
+            row_refs.push((*stream, row));
         }
     }
-    places.sort_unstable();
-    for of in places.chunk_by(|a, b| a.0 == b.0) {
-        visitor.stream(&chunk.streams()[of[0].0 as usize].labels);
-        for at in in_order(of.iter().map(|(_, at)| *at), query.forward) {
-            let has = |name: &str| reads.has(name);
-            let (_, LogRow { time_ns, line, metadata }) = rows.row(at as usize, has, &mut pairs);
-            let found = wants_pattern(reads).then(|| pattern(line));
-            let with_pattern: Pairs<'_>;
-            let metadata = match &found {
-                Some(found) => {
-                    with_pattern = metadata.iter().copied().chain([(PATTERN, found.as_str())]).collect();
+    row_refs.sort_unstable();
+    for stream_rows in row_refs.chunk_by(|a, b| a.0 == b.0) {
+        visitor.start_stream(&chunk.streams()[stream_rows[0].0 as usize].labels);
+        for row in in_scan_order(stream_rows.iter().map(|(_, row)| *row), query.forward) {
+            let is_read = |name: &str| reads.needs_metadata(name);
+            let (_, LogRow { time_ns, line, metadata }) = rows.row(row as usize, is_read, &mut pairs);
+            let derived_pattern = wants_pattern(reads).then(|| line_pattern(line));
+            let with_pattern: MetadataPairs<'_>;
+            let metadata = match &derived_pattern {
+                Some(derived_pattern) => {
+                    with_pattern =
+                        metadata.iter().copied().chain([(PATTERN_LABEL, derived_pattern.as_str())]).collect();
                     &with_pattern
                 }
                 None => metadata,
             };
-            let order = order | u64::from(at);
-            if visitor.takes(time_ns, order)
-                && (reads.filtered.is_empty() || visitor.passes(metadata))
-                && query.lines.passes(line)
+            let order = order | u64::from(row);
+            if visitor.accepts(time_ns, order)
+                && (reads.filter_labels.is_empty() || visitor.matches_metadata(metadata))
+                && query.line_filters.matches(line)
             {
-                let read = if reads.text == Text::Whole { line } else { "" };
-                let beside = Beside { line_bytes: line.len(), order, kind: None, has_value: false };
-                visitor.row(&LogRow { time_ns, line: read, metadata }, beside)?;
+                let visible_line = if reads.text == TextUsage::Full { line } else { "" };
+                let info = RecordInfo { line_bytes: line.len(), order, run_key: None, has_value: false };
+                visitor.visit_row(&LogRow { time_ns, line: visible_line, metadata }, info)?;
             }
         }
     }
@@ -280,7 +304,7 @@ fn visit_chunk(
 }
 
 /// Iterates over rows in the query's direction, so that the visitor sees the first results early.
-fn in_order<T>(rows: impl DoubleEndedIterator<Item = T>, forward: bool) -> impl Iterator<Item = T> {
+fn in_scan_order<T>(rows: impl DoubleEndedIterator<Item = T>, forward: bool) -> impl Iterator<Item = T> {
     let (mut from_start, mut from_end) = (None, None);
     if forward {
         from_start = Some(rows)

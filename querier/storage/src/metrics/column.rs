@@ -3,30 +3,30 @@
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tricord_model::{Exemplar, FloatHistogram, Points, Sample, Value};
+use tricord_model::{Exemplar, FloatHistogram, Sample, SampleValue, SeriesPoints};
 
 use super::chunks::RowBytes;
-use super::spilled::{Part, ReadAhead};
-use super::stream::Floats;
+use super::spilled::{ScratchFileReader, SpilledRow};
+use super::stream::EncodedSamples;
 use crate::Error;
 
 /// A view of the samples of one series in WAL order. Timestamps may be out of order or duplicated.
 #[derive(Clone, Copy)]
-pub(crate) struct Column<'a> {
+pub(crate) struct SeriesColumn<'a> {
     /// Timestamps, as millisecond offsets from the window start, and float values. A histogram sample has the
     /// value 0.
-    pub(super) floats: Floats<'a>,
+    pub(super) floats: EncodedSamples<'a>,
     /// The spilled prefix of `floats`, or `None` if all samples are in memory.
-    pub(super) spilled: Option<Part<'a>>,
-    pub(super) rest: Option<&'a Rest>,
+    pub(super) spilled: Option<SpilledRow<'a>>,
+    pub(super) non_float: Option<&'a NonFloatData>,
 }
 
 /// The samples and exemplars that remain in a column after a delete.
-type Kept = (Vec<Sample>, Vec<Exemplar>);
+type RetainedData = (Vec<Sample>, Vec<Exemplar>);
 
 /// The histograms, start timestamps and exemplars of a series.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rest {
+pub(super) struct NonFloatData {
     /// Histograms with their sample indexes.
     histograms: Vec<(u32, Arc<FloatHistogram>)>,
     /// Each change of the start timestamp, with its sample index. A start timestamp repeats until the counter
@@ -35,7 +35,7 @@ pub(super) struct Rest {
     exemplars: Vec<Exemplar>,
 }
 
-impl<'a> Column<'a> {
+impl<'a> SeriesColumn<'a> {
     /// Returns the number of samples.
     pub(crate) fn len(&self) -> usize {
         self.floats.len()
@@ -50,73 +50,82 @@ impl<'a> Column<'a> {
     #[inline]
     pub(super) fn read(
         &self,
-        files: &mut ReadAhead<'a>,
-        each: impl FnMut(u32, f64) -> bool,
+        file_reader: &mut ScratchFileReader<'a>,
+        visit: impl FnMut(u32, f64) -> bool,
     ) -> Result<(), Error> {
         let mut bytes = RowBytes::new();
-        if let Some(part) = self.spilled {
-            bytes.extend_from_slice(files.read(part)?);
+        if let Some(spilled_row) = self.spilled {
+            bytes.extend_from_slice(file_reader.read(spilled_row)?);
         }
-        self.floats.read(&mut bytes, each);
+        self.floats.read(&mut bytes, visit);
         Ok(())
     }
 
     /// Returns the samples and exemplars outside `[from_ms, until_ms]` in arrival order, or `None` if the
     /// range contains nothing.
-    pub(super) fn without(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Result<Option<Kept>, Error> {
-        let goes = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
-        let (mut samples, mut at) = (Vec::new(), 0);
-        self.read(&mut ReadAhead::default(), |offset, value| {
+    pub(super) fn without_range(
+        &self,
+        window_ms: i64,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> Result<Option<RetainedData>, Error> {
+        let is_deleted = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
+        let (mut samples, mut index) = (Vec::new(), 0);
+        self.read(&mut ScratchFileReader::default(), |offset, value| {
             let t_ms = window_ms + i64::from(offset);
-            if !goes(t_ms) {
-                samples.push(self.sample(t_ms, at, value));
+            if !is_deleted(t_ms) {
+                samples.push(self.sample(t_ms, index, value));
             }
-            at += 1;
+            index += 1;
             true
         })?;
-        let exemplars: Vec<_> = self.exemplars().iter().filter(|one| !goes(one.t_ms)).cloned().collect();
-        let is_same = samples.len() == self.len() && exemplars.len() == self.exemplars().len();
-        Ok((!is_same).then_some((samples, exemplars)))
+        let exemplars: Vec<_> =
+            self.exemplars().iter().filter(|exemplar| !is_deleted(exemplar.t_ms)).cloned().collect();
+        let is_unchanged = samples.len() == self.len() && exemplars.len() == self.exemplars().len();
+        Ok((!is_unchanged).then_some((samples, exemplars)))
     }
 
     /// Returns the exemplars in WAL order.
     pub(crate) fn exemplars(&self) -> &'a [Exemplar] {
-        self.rest.map_or(&[], |rest| &rest.exemplars)
+        self.non_float.map_or(&[], |non_float| &non_float.exemplars)
     }
 
     /// Whether any sample is a histogram.
     pub(crate) fn has_histograms(&self) -> bool {
-        self.rest.is_some_and(|rest| !rest.histograms.is_empty())
+        self.non_float.is_some_and(|non_float| !non_float.histograms.is_empty())
     }
 
     /// Returns the smallest and largest timestamp offset, or `None` if there are no samples.
-    pub(crate) fn span(&self, files: &mut ReadAhead<'a>) -> Result<Option<(u32, u32)>, Error> {
-        let mut span = None;
-        self.read(files, |offset, _| {
-            let (min, max) = span.unwrap_or((offset, offset));
-            span = Some((offset.min(min), offset.max(max)));
+    pub(crate) fn offset_range(
+        &self,
+        file_reader: &mut ScratchFileReader<'a>,
+    ) -> Result<Option<(u32, u32)>, Error> {
+        let mut range = None;
+        self.read(file_reader, |offset, _| {
+            let (min, max) = range.unwrap_or((offset, offset));
+            range = Some((offset.min(min), offset.max(max)));
             true
         })?;
-        Ok(span)
+        Ok(range)
     }
 
     /// Returns the samples in `[from_ms, until_ms]`, sorted by time. For a duplicate timestamp, the first
     /// sample to arrive wins.
     pub(crate) fn points(
         &self,
-        files: &mut ReadAhead<'a>,
+        file_reader: &mut ScratchFileReader<'a>,
         window_ms: i64,
         from_ms: i64,
         until_ms: i64,
-    ) -> Result<Points, Error> {
+    ) -> Result<SeriesPoints, Error> {
         if self.floats.is_unsorted() {
-            return self.unsorted_points(files, window_ms, from_ms, until_ms);
+            return self.unsorted_points(file_reader, window_ms, from_ms, until_ms);
         }
-        let mut points = Points::default();
+        let mut points = SeriesPoints::default();
         points.t_ms.reserve_exact(self.floats.len());
         points.floats.reserve_exact(self.floats.len());
         let mut from = 0;
-        self.read(files, |offset, value| {
+        self.read(file_reader, |offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if t_ms > until_ms {
                 return false;
@@ -129,12 +138,14 @@ impl<'a> Column<'a> {
             }
             true
         })?;
-        if let Some(rest) = self.rest {
+        if let Some(non_float) = self.non_float {
             let to = from + points.t_ms.len();
-            let places = rest.histograms.iter().filter(|(at, _)| (from..to).contains(&(*at as usize)));
-            points.histograms = places.map(|(at, one)| (at - from as u32, Arc::clone(one))).collect();
-            if !rest.starts.is_empty() {
-                points.start_ms = (from..to).map(|at| rest.start_at(at)).collect();
+            let in_range =
+                non_float.histograms.iter().filter(|(index, _)| (from..to).contains(&(*index as usize)));
+            points.histograms =
+                in_range.map(|(index, histogram)| (index - from as u32, Arc::clone(histogram))).collect();
+            if !non_float.starts.is_empty() {
+                points.start_ms = (from..to).map(|index| non_float.start_at(index)).collect();
             }
         }
         Ok(points)
@@ -142,46 +153,47 @@ impl<'a> Column<'a> {
 
     fn unsorted_points(
         &self,
-        files: &mut ReadAhead<'a>,
+        file_reader: &mut ScratchFileReader<'a>,
         window_ms: i64,
         from_ms: i64,
         until_ms: i64,
-    ) -> Result<Points, Error> {
+    ) -> Result<SeriesPoints, Error> {
         let mut samples = Vec::with_capacity(self.floats.len());
-        self.read(files, |offset, value| {
+        self.read(file_reader, |offset, value| {
             samples.push((offset, samples.len(), value));
             true
         })?;
         // Break ties by arrival order, so that deduplication keeps the first sample.
-        samples.sort_unstable_by_key(|(offset, at, _)| (*offset, *at));
+        samples.sort_unstable_by_key(|(offset, index, _)| (*offset, *index));
         samples.dedup_by_key(|(offset, ..)| *offset);
-        let sample =
-            |(offset, at, value): (u32, usize, f64)| self.sample(window_ms + i64::from(offset), at, value);
-        let within = |sample: &Sample| (from_ms..=until_ms).contains(&sample.t_ms);
-        Ok(samples.into_iter().map(sample).filter(within).collect())
+        let sample = |(offset, index, value): (u32, usize, f64)| {
+            self.sample(window_ms + i64::from(offset), index, value)
+        };
+        let is_in_range = |sample: &Sample| (from_ms..=until_ms).contains(&sample.t_ms);
+        Ok(samples.into_iter().map(sample).filter(is_in_range).collect())
     }
 
-    fn sample(&self, t_ms: i64, at: usize, float: f64) -> Sample {
-        let Some(rest) = self.rest else { return Sample::float(t_ms, float) };
-        let place = rest.histograms.binary_search_by_key(&at, |(place, _)| *place as usize);
-        let value = match place {
-            Ok(place) => Value::Histogram(Arc::clone(&rest.histograms[place].1)),
-            Err(_) => Value::Float(float),
+    fn sample(&self, t_ms: i64, index: usize, float: f64) -> Sample {
+        let Some(non_float) = self.non_float else { return Sample::float(t_ms, float) };
+        let search = non_float.histograms.binary_search_by_key(&index, |(position, _)| *position as usize);
+        let value = match search {
+            Ok(position) => SampleValue::Histogram(Arc::clone(&non_float.histograms[position].1)),
+            Err(_) => SampleValue::Float(float),
         };
-        Sample { t_ms, start_ms: rest.start_at(at), value }
+        Sample { t_ms, start_ms: non_float.start_at(index), value }
     }
 }
 
-impl Rest {
+impl NonFloatData {
     /// Records the histogram and start timestamp of the sample at `index`. Returns the estimated bytes added.
-    pub(super) fn push(&mut self, at: usize, sample: &Sample) -> usize {
+    pub(super) fn push(&mut self, index: usize, sample: &Sample) -> usize {
         let mut bytes = 0;
-        if let Value::Histogram(histogram) = &sample.value {
+        if let SampleValue::Histogram(histogram) = &sample.value {
             bytes += histogram_bytes(histogram);
-            self.histograms.push((at as u32, Arc::clone(histogram)));
+            self.histograms.push((index as u32, Arc::clone(histogram)));
         }
         if sample.start_ms != self.starts.last().map_or(0, |(_, start_ms)| *start_ms) {
-            self.starts.push((at as u32, sample.start_ms));
+            self.starts.push((index as u32, sample.start_ms));
             bytes += size_of::<(u32, i64)>();
         }
         bytes
@@ -197,14 +209,14 @@ impl Rest {
     /// Returns the estimated memory usage: the struct itself plus the bytes that all pushes returned.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
-            + self.histograms.iter().map(|(_, one)| histogram_bytes(one)).sum::<usize>()
+            + self.histograms.iter().map(|(_, histogram)| histogram_bytes(histogram)).sum::<usize>()
             + self.starts.len() * size_of::<(u32, i64)>()
             + self.exemplars.iter().map(exemplar_bytes).sum::<usize>()
     }
 
     /// Returns the start timestamp of the sample at `index`, or 0 if it is unknown.
-    fn start_at(&self, at: usize) -> i64 {
-        let after = self.starts.partition_point(|(place, _)| *place as usize <= at);
+    fn start_at(&self, index: usize) -> i64 {
+        let after = self.starts.partition_point(|(position, _)| *position as usize <= index);
         after.checked_sub(1).and_then(|last| self.starts.get(last)).map_or(0, |(_, start_ms)| *start_ms)
     }
 }
@@ -221,100 +233,119 @@ fn histogram_bytes(histogram: &FloatHistogram) -> usize {
 }
 
 #[cfg(test)]
-impl Column<'_> {
+impl SeriesColumn<'_> {
     /// Calls [`SeriesColumn::points`] with a new scratch file reader.
-    pub(super) fn between(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
-        self.points(&mut ReadAhead::default(), window_ms, from_ms, until_ms).unwrap()
+    pub(super) fn points_between(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> SeriesPoints {
+        self.points(&mut ScratchFileReader::default(), window_ms, from_ms, until_ms).unwrap()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::columns::Columns;
+    use crate::metrics::columns::MemtableColumns;
 
     /// Creates one empty column, for series 0 at slot 0.
-    fn one() -> Columns {
-        let mut columns = Columns::default();
+    fn empty_columns() -> MemtableColumns {
+        let mut columns = MemtableColumns::default();
         columns.entry(0, &mut 0).unwrap();
         columns
     }
 
-    fn of(columns: &Columns) -> Column<'_> {
+    fn first_column(columns: &MemtableColumns) -> SeriesColumn<'_> {
         columns.get(&0).unwrap()
     }
 
     #[test]
-    fn the_first_of_two_values_for_one_time_stays() {
-        let mut column = one();
+    fn first_value_wins_for_duplicate_timestamp() {
+        let mut columns = empty_columns();
         for (t, v) in [(1030, 3.0), (1010, 1.0), (1030, 9.0), (1020, 2.0)] {
-            column.push(0, 1000, &Sample::float(t, v));
+            columns.push(0, 1000, &Sample::float(t, v));
         }
-        let points = of(&column).between(1000, 1000, 1030);
+        let points = first_column(&columns).points_between(1000, 1000, 1030);
         assert_eq!((points.t_ms, points.floats), (vec![1010, 1020, 1030], vec![1.0, 2.0, 3.0]));
-        assert_eq!(of(&column).between(1000, 1011, 1029).t_ms, [1020]);
-        assert_eq!(of(&column).span(&mut ReadAhead::default()).unwrap(), Some((10, 30)));
+        assert_eq!(first_column(&columns).points_between(1000, 1011, 1029).t_ms, [1020]);
+        assert_eq!(
+            first_column(&columns).offset_range(&mut ScratchFileReader::default()).unwrap(),
+            Some((10, 30))
+        );
     }
 
     #[test]
-    fn a_range_is_cut_out_of_ascending_samples() {
-        let mut column = one();
+    fn reads_time_range_of_sorted_samples() {
+        let mut columns = empty_columns();
         (0..10).for_each(|n| {
             let start_ms = if n == 7 { 3 } else { 0 };
-            column.push(0, 0, &Sample { t_ms: n * 10, start_ms, value: Value::Float(n as f64) });
+            columns.push(0, 0, &Sample { t_ms: n * 10, start_ms, value: SampleValue::Float(n as f64) });
         });
-        let points = of(&column).between(0, 65, 80);
+        let points = first_column(&columns).points_between(0, 65, 80);
         assert_eq!((points.t_ms, points.floats, points.start_ms), (vec![70, 80], vec![7.0, 8.0], vec![3, 0]));
-        assert_eq!(of(&column).between(0, 91, 200), Points::default());
-        assert_eq!(of(&one()).span(&mut ReadAhead::default()).unwrap(), None);
+        assert_eq!(first_column(&columns).points_between(0, 91, 200), SeriesPoints::default());
+        assert_eq!(
+            first_column(&empty_columns()).offset_range(&mut ScratchFileReader::default()).unwrap(),
+            None
+        );
     }
 
     #[test]
-    fn starts_are_kept_where_they_change() {
+    fn stores_start_timestamps_only_on_change() {
         let starts = [0, 5, 5, 5, 0, 0, 9, 9];
-        let mut column = one();
-        for (at, start_ms) in starts.into_iter().enumerate() {
-            column.push(0, 0, &Sample { start_ms, ..Sample::float(at as i64, 1.0) });
+        let mut columns = empty_columns();
+        for (index, start_ms) in starts.into_iter().enumerate() {
+            columns.push(0, 0, &Sample { start_ms, ..Sample::float(index as i64, 1.0) });
         }
-        assert_eq!(of(&column).between(0, 0, 7).start_ms, starts);
-        assert_eq!(of(&column).between(0, 3, 6).start_ms, starts[3..7]);
-        assert_eq!(of(&column).rest.as_ref().map(|rest| rest.starts.len()), Some(3));
+        assert_eq!(first_column(&columns).points_between(0, 0, 7).start_ms, starts);
+        assert_eq!(first_column(&columns).points_between(0, 3, 6).start_ms, starts[3..7]);
+        assert_eq!(
+            first_column(&columns).non_float.as_ref().map(|non_float| non_float.starts.len()),
+            Some(3)
+        );
     }
 
     #[test]
-    fn histograms_and_starts_move_with_their_samples() {
+    fn sorting_keeps_histograms_and_starts_aligned() {
         let histogram = Arc::new(FloatHistogram { count: 2.0, ..FloatHistogram::default() });
-        let mut column = one();
-        column.push(0, 0, &Sample { t_ms: 20, start_ms: 5, value: Value::Histogram(Arc::clone(&histogram)) });
-        column.push(0, 0, &Sample::float(10, 1.0));
-        let points = of(&column).between(0, 0, 100);
+        let mut columns = empty_columns();
+        columns.push(
+            0,
+            0,
+            &Sample { t_ms: 20, start_ms: 5, value: SampleValue::Histogram(Arc::clone(&histogram)) },
+        );
+        columns.push(0, 0, &Sample::float(10, 1.0));
+        let points = first_column(&columns).points_between(0, 0, 100);
         assert_eq!(points.histograms, [(1, histogram)]);
         assert_eq!(points.start_ms, [0, 5]);
     }
 
     #[test]
-    fn a_delete_leaves_the_others_as_they_came() {
+    fn delete_preserves_remaining_samples() {
         let histogram = Arc::new(FloatHistogram { count: 2.0, ..FloatHistogram::default() });
-        let mut column = one();
+        let mut columns = empty_columns();
         for (t_ms, start_ms) in [(10, 0), (30, 5), (20, 5), (30, 7), (40, 7)] {
-            let value =
-                if t_ms == 20 { Value::Histogram(Arc::clone(&histogram)) } else { Value::Float(t_ms as f64) };
-            column.push(0, 0, &Sample { t_ms, start_ms, value });
+            let value = if t_ms == 20 {
+                SampleValue::Histogram(Arc::clone(&histogram))
+            } else {
+                SampleValue::Float(t_ms as f64)
+            };
+            columns.push(0, 0, &Sample { t_ms, start_ms, value });
         }
         for t_ms in [12, 31] {
-            column.push_exemplar(0, Exemplar { labels: Default::default(), t_ms, value: 1.0 });
+            columns.push_exemplar(0, Exemplar { labels: Default::default(), t_ms, value: 1.0 });
         }
         assert!(
-            of(&column).without(0, 41, 90).unwrap().is_none()
-                && of(&column).without(0, 13, 19).unwrap().is_none()
+            first_column(&columns).without_range(0, 41, 90).unwrap().is_none()
+                && first_column(&columns).without_range(0, 13, 19).unwrap().is_none()
         );
-        assert_eq!(column.delete(0, 0, (25, 35)).unwrap(), 2);
-        let kept = of(&column);
-        let points = kept.between(0, 0, 100);
+        assert_eq!(columns.delete(0, 0, (25, 35)).unwrap(), 2);
+        let remaining = first_column(&columns);
+        let points = remaining.points_between(0, 0, 100);
         assert_eq!((&points.t_ms[..], &points.start_ms[..]), (&[10, 20, 40][..], &[0, 5, 7][..]));
-        assert_eq!((points.histograms, kept.exemplars().len()), (vec![(1, histogram)], 1));
-        assert_eq!(column.delete(0, 0, (0, 100)).unwrap(), 3);
-        let none = of(&column);
-        assert_eq!((none.len(), none.exemplars().len(), column.bytes()), (0, 0, one().bytes()));
+        assert_eq!((points.histograms, remaining.exemplars().len()), (vec![(1, histogram)], 1));
+        assert_eq!(columns.delete(0, 0, (0, 100)).unwrap(), 3);
+        let emptied = first_column(&columns);
+        assert_eq!(
+            (emptied.len(), emptied.exemplars().len(), columns.bytes()),
+            (0, 0, empty_columns().bytes())
+        );
     }
 }

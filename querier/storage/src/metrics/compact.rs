@@ -9,138 +9,149 @@ use std::sync::atomic::Ordering;
 use tricord_model::codec::Writer as Out;
 use tricord_model::{Labels, Tenant};
 
-use super::deletes::Deletes;
-use super::flush::{EXEMPLAR_BLOCK_BYTES, VERSION, index, sort_exemplars};
-use super::values::BlockBuilder;
+use super::deletes::TombstoneMatcher;
+use super::flush::{EXEMPLAR_BLOCK_BYTES, INDEX_VERSION, build_index, sort_exemplars};
+use super::values::ValueBlockBuilder;
 use crate::Error;
-use crate::block::pack;
+use crate::block::compress_block;
 use crate::shard::ManifestEntry;
 use crate::shard::payload::encode_exemplars;
-use crate::window::compact::{Builder, ShardSources};
+use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
-use hidden::{Hidden, HiddenExemplars};
-use source::{Exemplars, MergedSeries};
-use times::LongTimes;
+use crate::window::keys::{self, KeySection};
+use hidden::{DeletedExemplars, TombstoneFilter};
+use source::{ExemplarCursor, SeriesMerger};
+use times::TimestampColumnInterner;
 
-impl Builder<'_, '_> {
+impl CompactionWriter<'_, '_> {
     /// Writes a tenant's series, exemplars and label index. Returns the number of samples written.
-    pub(crate) fn series(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
-        let prefix = keys::tenant(self.of, part.handle.id, tenant);
+    pub(crate) fn compact_series(&mut self, input: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
+        let prefix = keys::tenant(self.generation, input.handle.id, tenant);
         let core = self.core;
-        let (shard, cache, bytes) = (part.handle.id, &self.cache, &self.bytes);
-        let disk = |of: &(i64, ManifestEntry)| {
-            GenerationReader::new(core.read_context(), cache, *of, shard, tenant, bytes)
+        let (shard, cache, bytes) = (input.handle.id, &self.cache, &self.bytes_read);
+        let open_reader = |generation: &(i64, ManifestEntry)| {
+            GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes)
         };
-        let (hidden, hidden_exemplars) = self.hidden(part, tenant)?;
-        let mut merged = MergedSeries::new(part.sources.iter().map(disk).collect(), hidden)?;
-        let (mut labels, mut places): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
-        let mut times = LongTimes::new(core.config.hash_seed);
+        let (filter, deleted_exemplars) = self.tombstone_filter(input, tenant)?;
+        let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
+        let (mut labels, mut locations): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
+        let mut times = TimestampColumnInterner::new(core.config.hash_seed);
         let is_dense = self.writes_dense.load(Ordering::Relaxed);
-        let mut block = if is_dense { BlockBuilder::dense() } else { BlockBuilder::sliced() };
+        let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
         let (mut block_number, mut samples) = (0, 0);
-        while let Some((of, points)) = merged.next()? {
+        while let Some((series_labels, points)) = merged.next()? {
             samples += points.len() as u64;
-            places.push((block_number, block.len() as u32));
-            block.push(times.number(&points.t_ms)?, &points);
-            labels.push(of);
+            locations.push((block_number, block.len() as u32));
+            block.push(times.intern(&points.t_ms)?, &points);
+            labels.push(series_labels);
             if block.is_full() {
-                self.data.put(keys::block(&prefix, Section::Values, block_number), block.finish()?)?;
-                self.data.split()?;
-                Builder::paced(&mut self.index, &mut self.data, self.pace)?;
+                self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?)?;
+                self.data.roll_if_full()?;
+                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
                 block_number += 1;
             }
         }
         if !block.is_empty() {
-            self.data.put(keys::block(&prefix, Section::Values, block_number), block.finish()?)?;
+            self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?)?;
         }
-        self.duplicates += merged.repeated;
-        self.deleted += merged.deleted;
-        let olds = std::mem::take(&mut merged.places);
+        self.duplicate_samples += merged.duplicates;
+        self.deleted_samples += merged.deleted;
+        let new_positions = std::mem::take(&mut merged.new_positions);
         drop(merged);
-        self.exemplars(part, tenant, olds.into_iter().zip(hidden_exemplars))?;
+        self.compact_exemplars(input, tenant, new_positions.into_iter().zip(deleted_exemplars))?;
         for (number, block) in times.finish()?.into_iter().enumerate() {
-            self.data.put(keys::block(&prefix, Section::LongTimes, number as u32), block)?;
+            self.data.put(keys::block(&prefix, KeySection::LongTimes, number as u32), block)?;
         }
         if !labels.is_empty() {
             let labels: Vec<&Labels> = labels.iter().collect();
-            let mut put = Ok(());
-            index(&prefix, &labels, &places, &mut |key, value| {
-                if put.is_ok() {
-                    put = self.index.put(key, value);
+            let mut result = Ok(());
+            build_index(&prefix, &labels, &locations, &mut |key, value| {
+                if result.is_ok() {
+                    result = self.index.put(key, value);
                 }
             })?;
-            put?;
+            result?;
         }
-        Builder::paced(&mut self.index, &mut self.data, self.pace)?;
+        CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         Ok(samples)
     }
 
     /// Returns the tombstone filter for a tenant's samples, and the deleted exemplars of each source
     /// generation.
-    fn hidden(&self, part: &ShardSources, tenant: &Tenant) -> Result<(Hidden, Vec<HiddenExemplars>), Error> {
-        let deletes: Vec<_> = part.deletes.iter().filter(|one| one.tenant == *tenant).cloned().collect();
+    fn tombstone_filter(
+        &self,
+        input: &ShardSources,
+        tenant: &Tenant,
+    ) -> Result<(TombstoneFilter, Vec<DeletedExemplars>), Error> {
+        let deletes: Vec<_> =
+            input.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         if deletes.is_empty() {
-            let none = part.sources.iter().map(|_| HiddenExemplars::default());
-            return Ok((Hidden::default(), none.collect()));
+            let no_deletes = input.sources.iter().map(|_| DeletedExemplars::default());
+            return Ok((TombstoneFilter::default(), no_deletes.collect()));
         }
-        let disk = |of: &(i64, ManifestEntry)| {
-            let disk = GenerationReader::new(
+        let open_reader = |generation: &(i64, ManifestEntry)| {
+            let reader = GenerationReader::new(
                 self.core.read_context(),
                 &self.cache,
-                *of,
-                part.handle.id,
+                *generation,
+                input.handle.id,
                 tenant,
-                &self.bytes,
+                &self.bytes_read,
             );
-            (disk, of.1.deleted)
+            (reader, generation.1.deletes_applied_through)
         };
-        Hidden::read(Deletes::new(deletes), &part.sources.iter().map(disk).collect::<Vec<_>>())
+        TombstoneFilter::read(
+            TombstoneMatcher::new(deletes),
+            &input.sources.iter().map(open_reader).collect::<Vec<_>>(),
+        )
     }
 
     /// Merges the exemplars of all sources. For each source, `positions` yields the new positions of its
     /// series and its deleted exemplars.
-    fn exemplars(
+    fn compact_exemplars(
         &mut self,
-        part: &ShardSources,
+        input: &ShardSources,
         tenant: &Tenant,
-        places: impl Iterator<Item = (Vec<u32>, HiddenExemplars)>,
+        positions: impl Iterator<Item = (Vec<u32>, DeletedExemplars)>,
     ) -> Result<(), Error> {
-        let prefix = keys::tenant(self.of, part.handle.id, tenant);
+        let prefix = keys::tenant(self.generation, input.handle.id, tenant);
         let core = self.core;
         let mut sources = Vec::new();
-        for (of, (places, hidden)) in part.sources.iter().zip(places) {
-            let disk = GenerationReader::new(
+        for (generation, (positions, deleted)) in input.sources.iter().zip(positions) {
+            let reader = GenerationReader::new(
                 core.read_context(),
                 &self.cache,
-                *of,
-                part.handle.id,
+                *generation,
+                input.handle.id,
                 tenant,
-                &self.bytes,
+                &self.bytes_read,
             );
-            sources.push(Exemplars::new(&core.rocks, &disk, places, hidden)?);
+            sources.push(ExemplarCursor::new(&core.rocks, &reader, positions, deleted)?);
         }
-        let (mut number, mut body) = (0, Vec::new());
+        let (mut block_number, mut body) = (0, Vec::new());
         loop {
             let mut next: Option<u32> = None;
             for source in &mut sources {
-                next = source.place()?.into_iter().chain(next).min();
+                next = source.peek_position()?.into_iter().chain(next).min();
             }
             if body.len() >= EXEMPLAR_BLOCK_BYTES || (next.is_none() && !body.is_empty()) {
-                self.data.put(keys::block(&prefix, Section::Exemplars, number), pack(VERSION, &body)?)?;
-                number += 1;
+                self.data.put(
+                    keys::block(&prefix, KeySection::Exemplars, block_number),
+                    compress_block(INDEX_VERSION, &body)?,
+                )?;
+                block_number += 1;
                 body.clear();
             }
-            let Some(place) = next else { return Ok(()) };
-            let mut all = Vec::new();
+            let Some(position) = next else { return Ok(()) };
+            let mut exemplars = Vec::new();
             for source in &mut sources {
-                if source.place()? == Some(place) {
-                    all.extend(source.take());
+                if source.peek_position()? == Some(position) {
+                    exemplars.extend(source.take_exemplars());
                 }
             }
-            sort_exemplars(&mut all);
-            Out::new(&mut body).u64(u64::from(place));
-            encode_exemplars(&all, &mut Out::new(&mut body));
+            sort_exemplars(&mut exemplars);
+            Out::new(&mut body).u64(u64::from(position));
+            encode_exemplars(&exemplars, &mut Out::new(&mut body));
         }
     }
 }

@@ -10,40 +10,40 @@ use roaring::RoaringBitmap;
 use tricord_model::codec::Reader as In;
 use tricord_model::{Exemplar, Labels, MatchOp, Matcher};
 
-use super::flush::{SERIES_PER_INDEX_BLOCK, VERSION};
+use super::flush::{INDEX_VERSION, SERIES_PER_INDEX_BLOCK};
 use super::values;
 use crate::Error;
-use crate::block::{postings, times, unpack};
+use crate::block::{decompress_block, postings, times};
 use crate::shard::payload::decode_exemplars;
-use crate::window::cache::{Kind, Place, Row, Times};
+use crate::window::cache::{CacheKeyKind, CachedSeries, TimestampColumns, ValueLocation};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
+use crate::window::keys::{self, KeySection};
 use crate::window::source::StoredValue;
 
 /// Receives a label value and its encoded postings. Returns whether to continue.
-type VisitValue<'v> = &'v mut dyn FnMut(&str, &[u8]) -> Result<bool, Error>;
+type LabelValueVisitor<'v> = &'v mut dyn FnMut(&str, &[u8]) -> Result<bool, Error>;
 /// Receives a label name, a value and their encoded postings. Returns whether to continue.
-type VisitPair<'v> = &'v mut dyn FnMut(&str, &str, &[u8]) -> Result<bool, Error>;
+type LabelPairVisitor<'v> = &'v mut dyn FnMut(&str, &str, &[u8]) -> Result<bool, Error>;
 
 /// The series of a generation that match a selector.
-pub(crate) enum Chosen {
+pub(crate) enum SelectedSeries {
     /// The series with their decoded labels.
-    Rows(Arc<Vec<Row>>),
+    Rows(Arc<Vec<CachedSeries>>),
     /// Only the series positions, because there are too many series to cache their labels.
-    Many(Arc<RoaringBitmap>),
+    Positions(Arc<RoaringBitmap>),
 }
 
 /// A series in an index block: its labels and the location of its values.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found<'b> {
-    pub(crate) place: Place,
+pub(crate) struct IndexedSeries<'b> {
+    pub(crate) location: ValueLocation,
     /// The labels in the format of [`Labels::encode`].
     labels: &'b [u8],
 }
 
-impl Found<'_> {
+impl IndexedSeries<'_> {
     /// Calls `visit` with each label name and value, without allocating.
-    pub(crate) fn pairs(&self, visit: &mut dyn FnMut(&str, &str)) -> Result<(), Error> {
+    pub(crate) fn visit_labels(&self, visit: &mut dyn FnMut(&str, &str)) -> Result<(), Error> {
         let input = &mut In::new(self.labels);
         for _ in 0..input.count(2)? {
             visit(input.str()?, input.str()?);
@@ -57,40 +57,46 @@ impl Found<'_> {
 
     /// Converts the series to a row. Decodes the labels only if `cached_labels` has none for their
     /// fingerprint.
-    pub(crate) fn row_with(&self, known: &mut dyn FnMut(u128) -> Option<Labels>) -> Result<Row, Error> {
-        let fingerprint = Labels::fingerprint_of_encoded(self.labels);
-        let labels = known(fingerprint).map_or_else(|| self.labels(), Ok)?;
-        Ok(Row { fingerprint, labels, place: self.place })
+    pub(crate) fn to_row_cached(
+        &self,
+        cached_labels: &mut dyn FnMut(u128) -> Option<Labels>,
+    ) -> Result<CachedSeries, Error> {
+        let fingerprint = Labels::fingerprint_encoded(self.labels);
+        let labels = cached_labels(fingerprint).map_or_else(|| self.labels(), Ok)?;
+        Ok(CachedSeries { fingerprint, labels, location: self.location })
     }
 
     /// Converts the series to a row, using labels that the caller has already decoded.
-    pub(crate) fn row(&self, labels: Labels) -> Row {
-        let fingerprint = Labels::fingerprint_of_encoded(self.labels);
-        Row { fingerprint, labels, place: self.place }
+    pub(crate) fn to_row(&self, labels: Labels) -> CachedSeries {
+        let fingerprint = Labels::fingerprint_encoded(self.labels);
+        CachedSeries { fingerprint, labels, location: self.location }
     }
 }
 
 impl<'a> GenerationReader<'a> {
     /// Reads a value block through the cache.
-    pub(crate) fn value_block(&self, number: u32) -> Result<Arc<values::Block>, Error> {
-        let key = self.key(Kind::Block).number(u64::from(number)).finish();
-        self.told(self.cache.block(key, || {
-            let block = values::Block::open(&self.block(keys::DATA, Section::Values, number)?)?;
-            self.bytes.fetch_add(block.bytes() as u64, Ordering::Relaxed);
+    pub(crate) fn value_block(&self, number: u32) -> Result<Arc<values::ValueBlock>, Error> {
+        let key = self.cache_key(CacheKeyKind::Block).number(u64::from(number)).finish();
+        self.attribute_corruption(self.cache.block(key, || {
+            let block =
+                values::ValueBlock::open(&self.required_block(keys::DATA, KeySection::Values, number)?)?;
+            self.bytes_read.fetch_add(block.bytes() as u64, Ordering::Relaxed);
             Ok(block)
         }))
     }
 
     /// Reads a timestamp block through the cache.
-    pub(crate) fn time_block(&self, number: u32) -> Result<Arc<Times>, Error> {
-        let key = self.key(Kind::Times).number(u64::from(number)).finish();
-        let section = if self.is_merged() { Section::LongTimes } else { Section::Times };
-        self.told(self.cache.times(key, || times::decode(&self.block(keys::DATA, section, number)?)))
+    pub(crate) fn time_block(&self, number: u32) -> Result<Arc<TimestampColumns>, Error> {
+        let key = self.cache_key(CacheKeyKind::TimestampColumns).number(u64::from(number)).finish();
+        let section = if self.is_compacted() { KeySection::LongTimes } else { KeySection::Times };
+        self.attribute_corruption(
+            self.cache.times(key, || times::decode(&self.required_block(keys::DATA, section, number)?)),
+        )
     }
 
     /// Returns the number of columns in a timestamp block.
     pub(crate) fn columns_per_block(&self) -> usize {
-        if self.is_merged() { times::LONG_COLUMNS_PER_BLOCK } else { times::COLUMNS_PER_BLOCK }
+        if self.is_compacted() { times::LONG_COLUMNS_PER_BLOCK } else { times::COLUMNS_PER_BLOCK }
     }
 
     /// Returns the series that satisfy all matchers, sorted by position. `cached_labels` looks up already
@@ -98,38 +104,39 @@ impl<'a> GenerationReader<'a> {
     ///
     /// If there are too many series to cache, their labels are not decoded, because most of them may have no
     /// samples in the query range.
-    pub(crate) fn rows(
+    pub(crate) fn select_rows(
         &self,
         matchers: &[Matcher],
-        mut known: impl FnMut(u128) -> Option<Labels>,
-    ) -> Result<Chosen, Error> {
-        let key = self.chosen(Kind::Rows, matchers);
-        if let Some(rows) = self.cache.known_rows(key) {
-            return Ok(Chosen::Rows(rows));
+        mut cached_labels: impl FnMut(u128) -> Option<Labels>,
+    ) -> Result<SelectedSeries, Error> {
+        let key = self.selection_cache_key(CacheKeyKind::Series, matchers);
+        if let Some(rows) = self.cache.cached_series(key) {
+            return Ok(SelectedSeries::Rows(rows));
         }
-        let places = self.places(matchers)?;
-        if places.len() > self.cache.most_rows() {
-            return Ok(Chosen::Many(places));
+        let positions = self.select_cached(matchers)?;
+        if positions.len() > self.cache.max_cached_series() {
+            return Ok(SelectedSeries::Positions(positions));
         }
-        let rows = self.cache.rows(key, || {
-            let mut rows = Vec::with_capacity(places.len() as usize);
-            self.series(&places, &mut |_, found| {
-                rows.push(found.row_with(&mut known)?);
+        let rows = self.cache.series(key, || {
+            let mut rows = Vec::with_capacity(positions.len() as usize);
+            self.scan_series(&positions, &mut |_, series| {
+                rows.push(series.to_row_cached(&mut cached_labels)?);
                 Ok(())
             })?;
             Ok(rows)
         });
-        rows.map(Chosen::Rows)
+        rows.map(SelectedSeries::Rows)
     }
 
     /// Returns the positions of the series that satisfy all matchers. This is a cached
     /// [`GenerationReader::select`].
-    pub(crate) fn places(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
-        self.cache.places(self.chosen(Kind::Places, matchers), || self.select(matchers))
+    pub(crate) fn select_cached(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
+        self.cache
+            .positions(self.selection_cache_key(CacheKeyKind::Positions, matchers), || self.select(matchers))
     }
 
-    fn chosen(&self, kind: Kind, matchers: &[Matcher]) -> u128 {
-        let mut key = self.key(kind);
+    fn selection_cache_key(&self, kind: CacheKeyKind, matchers: &[Matcher]) -> u128 {
+        let mut key = self.cache_key(kind);
         for matcher in matchers {
             key.matcher(matcher);
         }
@@ -138,12 +145,14 @@ impl<'a> GenerationReader<'a> {
 
     /// Returns the number of series in the generation.
     pub(crate) fn series_count(&self) -> Result<u32, Error> {
-        let Some(header) = self.get(keys::INDEX, &keys::section(self.prefix(), Section::Header))? else {
+        let Some(header) = self.get(keys::INDEX, &keys::section(self.prefix(), KeySection::Header))? else {
             return Ok(0);
         };
         let input = &mut In::new(&header);
-        if input.u8()? != VERSION {
-            return Err(Error::corrupt("an index has an unknown version: it may be of a newer build"));
+        if input.u8()? != INDEX_VERSION {
+            return Err(Error::corrupt(
+                "unknown index version; the data may have been written by a newer Tricord version",
+            ));
         }
         Ok(input.u32()?)
     }
@@ -157,157 +166,162 @@ impl<'a> GenerationReader<'a> {
             let key = keys::label_value(self.prefix(), &matcher.name, &matcher.value);
             let Some(ids) = self.get(keys::INDEX, &key)? else { return Ok(RoaringBitmap::new()) };
             let mut ids = postings::decode(&ids)?;
-            if let Some(all) = narrowed {
-                ids &= all;
+            if let Some(selected) = narrowed {
+                ids &= selected;
             }
             if ids.is_empty() {
                 return Ok(ids);
             }
             narrowed = Some(ids);
         }
-        let mut all = match narrowed {
+        let mut selected = match narrowed {
             Some(ids) => ids,
             None => {
-                let mut all = RoaringBitmap::new();
-                all.insert_range(0..self.series_count()?);
-                all
+                let mut selected = RoaringBitmap::new();
+                selected.insert_range(0..self.series_count()?);
+                selected
             }
         };
         let others = matchers.iter().filter(|matcher| !is_equal(matcher));
         for matcher in others {
-            if all.is_empty() {
-                return Ok(all);
+            if selected.is_empty() {
+                return Ok(selected);
             }
             // A missing label has the empty value. If the matcher accepts that, subtract the series that do
             // not match instead of intersecting with the series that do.
-            let takes_empty = matcher.matches_empty();
-            let mut touched = RoaringBitmap::new();
-            self.values(&matcher.name, &mut |value, ids| {
-                if matcher.matches(value) != takes_empty {
-                    touched |= postings::decode(ids)?;
+            let matches_empty = matcher.matches_empty();
+            let mut differing = RoaringBitmap::new();
+            self.scan_label_values(&matcher.name, &mut |value, ids| {
+                if matcher.matches(value) != matches_empty {
+                    differing |= postings::decode(ids)?;
                 }
                 Ok(true)
             })?;
-            if takes_empty {
-                all -= touched;
+            if matches_empty {
+                selected -= differing;
             } else {
-                all &= touched;
+                selected &= differing;
             }
         }
-        Ok(all)
+        Ok(selected)
     }
 
     /// Visits the values of a label and their postings in sorted order.
-    pub(crate) fn values(&self, name: &str, visit: VisitValue<'_>) -> Result<(), Error> {
+    pub(crate) fn scan_label_values(&self, name: &str, visit: LabelValueVisitor<'_>) -> Result<(), Error> {
         let prefix = keys::label_name(self.prefix(), name);
-        self.scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key, ids| {
+        self.scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key, ids| {
             let value = std::str::from_utf8(key.get(prefix.len()..).unwrap_or_default());
-            visit(value.map_err(|_| Error::corrupt("a label value is not UTF-8"))?, ids)
+            visit(value.map_err(|_| Error::corrupt("label value is not valid UTF-8"))?, ids)
         })
     }
 
     /// Visits all label pairs and their postings in sorted order.
-    pub(crate) fn pairs(&self, visit: VisitPair<'_>) -> Result<(), Error> {
-        let prefix = keys::section(self.prefix(), Section::Postings);
-        self.scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key, ids| {
+    pub(crate) fn scan_label_pairs(&self, visit: LabelPairVisitor<'_>) -> Result<(), Error> {
+        let prefix = keys::section(self.prefix(), KeySection::Postings);
+        self.scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key, ids| {
             let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
-            let (name, value) = pair.ok_or_else(|| Error::corrupt("a key of the index is malformed"))?;
+            let (name, value) = pair.ok_or_else(|| Error::corrupt("malformed index key"))?;
             visit(&name, value, ids)
         })
     }
 
     /// Visits the label names in sorted order until `visit` returns `false`. Seeks past the values of each
     /// label.
-    pub(crate) fn names(&self, visit: &mut dyn FnMut(&str) -> Result<bool, Error>) -> Result<(), Error> {
-        let prefix = keys::section(self.prefix(), Section::Postings);
+    pub(crate) fn scan_label_names(
+        &self,
+        visit: &mut dyn FnMut(&str) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let prefix = keys::section(self.prefix(), KeySection::Postings);
         // The visitor's errors are not corruption of this generation, so they bypass `told`.
         let mut visited = Ok(true);
-        let scanned = self.source()?.skip_scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key| {
-            let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
-            let (name, _) = pair.ok_or_else(|| Error::corrupt("a key of the index is malformed"))?;
-            visited = visit(&name);
-            Ok(matches!(visited, Ok(true)).then(|| keys::after(&keys::label_name(self.prefix(), &name))))
-        });
-        self.told(scanned)?;
+        let scanned =
+            self.source()?.skip_scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key| {
+                let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
+                let (name, _) = pair.ok_or_else(|| Error::corrupt("malformed index key"))?;
+                visited = visit(&name);
+                Ok(matches!(visited, Ok(true))
+                    .then(|| keys::prefix_end(&keys::label_name(self.prefix(), &name))))
+            });
+        self.attribute_corruption(scanned)?;
         visited.map(|_| ())
     }
 
     /// Visits the series at the given positions in ascending order.
-    pub(crate) fn series(
+    pub(crate) fn scan_series(
         &self,
         ids: &RoaringBitmap,
-        visit: &mut dyn FnMut(u32, Found<'_>) -> Result<(), Error>,
+        visit: &mut dyn FnMut(u32, IndexedSeries<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut open: Option<(u32, StoredValue<'a>)> = None;
+        let mut current: Option<(u32, StoredValue<'a>)> = None;
         for id in ids {
             let number = id / SERIES_PER_INDEX_BLOCK;
-            let block = match open.take() {
-                Some((open, block)) if open == number => block,
-                _ => self.block(keys::INDEX, Section::Series, number)?,
+            let block = match current.take() {
+                Some((loaded, block)) if loaded == number => block,
+                _ => self.required_block(keys::INDEX, KeySection::Series, number)?,
             };
-            visit(id, self.told(series_in(&block, (id % SERIES_PER_INDEX_BLOCK) as usize))?)?;
-            open = Some((number, block));
+            visit(id, self.attribute_corruption(series_at(&block, (id % SERIES_PER_INDEX_BLOCK) as usize))?)?;
+            current = Some((number, block));
         }
         Ok(())
     }
 
     /// Reads a block of the series index.
     pub(crate) fn series_block(&self, number: u32) -> Result<StoredValue<'a>, Error> {
-        self.block(keys::INDEX, Section::Series, number)
+        self.required_block(keys::INDEX, KeySection::Series, number)
     }
 
     /// Decodes the labels of the series at `position` from the index block that contains it.
-    pub(crate) fn labels_in(&self, block: &[u8], place: u32) -> Result<Labels, Error> {
-        let found = series_in(block, (place % SERIES_PER_INDEX_BLOCK) as usize);
-        self.told(found.and_then(|found| found.labels()))
+    pub(crate) fn decode_labels(&self, block: &[u8], position: u32) -> Result<Labels, Error> {
+        let series = series_at(block, (position % SERIES_PER_INDEX_BLOCK) as usize);
+        self.attribute_corruption(series.and_then(|series| series.labels()))
     }
 
     /// Visits the exemplars of the series at the given positions in ascending order.
-    pub(crate) fn exemplars(
+    pub(crate) fn scan_exemplars(
         &self,
         ids: &RoaringBitmap,
         visit: &mut dyn FnMut(u32, Vec<Exemplar>),
     ) -> Result<(), Error> {
-        let prefix = keys::section(self.prefix(), Section::Exemplars);
-        self.scan(keys::DATA, &prefix, &keys::after(&prefix), &mut |_, block| {
-            self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
-            exemplars_in(block)?
+        let prefix = keys::section(self.prefix(), KeySection::Exemplars);
+        self.scan(keys::DATA, &prefix, &keys::prefix_end(&prefix), &mut |_, block| {
+            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
+            decode_exemplar_block(block)?
                 .into_iter()
                 .filter(|(id, _)| ids.contains(*id))
-                .for_each(|(id, of)| visit(id, of));
+                .for_each(|(id, exemplars)| visit(id, exemplars));
             Ok(true)
         })
     }
 }
 
 /// Decodes an exemplar block into series positions, in ascending order, and their exemplars.
-pub(crate) fn exemplars_in(block: &[u8]) -> Result<Vec<(u32, Vec<Exemplar>)>, Error> {
-    let body = unpack(VERSION, block, "exemplar")?;
+pub(crate) fn decode_exemplar_block(block: &[u8]) -> Result<Vec<(u32, Vec<Exemplar>)>, Error> {
+    let body = decompress_block(INDEX_VERSION, block, "exemplar")?;
     let input = &mut In::new(&body);
-    let mut all = Vec::new();
+    let mut exemplars = Vec::new();
     while !input.is_empty() {
-        all.push((input.u32()?, decode_exemplars(input)?));
+        exemplars.push((input.u32()?, decode_exemplars(input)?));
     }
-    Ok(all)
+    Ok(exemplars)
 }
 
 /// Returns the series in a slot of an index block.
-pub(crate) fn series_in(block: &[u8], at: usize) -> Result<Found<'_>, Error> {
-    let damaged = || Error::corrupt("a block of the index is malformed");
-    let (version, rest) = block.split_first().ok_or_else(damaged)?;
-    if *version != VERSION {
+pub(crate) fn series_at(block: &[u8], slot: usize) -> Result<IndexedSeries<'_>, Error> {
+    let malformed = || Error::corrupt("malformed index block");
+    let (version, rest) = block.split_first().ok_or_else(malformed)?;
+    if *version != INDEX_VERSION {
         return Err(Error::corrupt(
-            "a block of the index has an unknown version: it may be of a newer build",
+            "unknown index block version; the data may have been written by a newer Tricord version",
         ));
     }
-    let (count, rest) = rest.split_first_chunk::<2>().ok_or_else(damaged)?;
+    let (count, rest) = rest.split_first_chunk::<2>().ok_or_else(malformed)?;
     let count = usize::from(u16::from_le_bytes(*count));
-    let (offsets, body) = rest.split_at_checked(count * 4).ok_or_else(damaged)?;
+    let (offsets, body) = rest.split_at_checked(count * 4).ok_or_else(malformed)?;
     let offset =
-        |at: usize| offsets.get(at * 4..)?.first_chunk::<4>().map(|le| u32::from_le_bytes(*le) as usize);
-    let from = offset(at).ok_or_else(damaged)?;
-    let to = offset(at + 1).unwrap_or(body.len());
-    let input = &mut In::new(body.get(from..to).ok_or_else(damaged)?);
-    let place = Place { block: input.u32()?, slot: input.u32()? };
-    Ok(Found { place, labels: input.rest() })
+        |slot: usize| offsets.get(slot * 4..)?.first_chunk::<4>().map(|le| u32::from_le_bytes(*le) as usize);
+    let from = offset(slot).ok_or_else(malformed)?;
+    let to = offset(slot + 1).unwrap_or(body.len());
+    let input = &mut In::new(body.get(from..to).ok_or_else(malformed)?);
+    let location = ValueLocation { block: input.u32()?, slot: input.u32()? };
+    Ok(IndexedSeries { location, labels: input.rest() })
 }

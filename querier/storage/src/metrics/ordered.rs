@@ -20,38 +20,39 @@ use crate::window::disk::GenerationReader;
 use crate::window::source::StoredValue;
 
 /// Merges a sorted in-memory list with a cursor for each generation.
-pub(super) struct Ordered<'a> {
-    loose: vec::IntoIter<Labels>,
-    on_disk: Vec<Places<'a>>,
+pub(super) struct SortedSeriesMerge<'a> {
+    in_memory: vec::IntoIter<Labels>,
+    on_disk: Vec<GenerationCursor<'a>>,
     /// The next label set of each source. Source 0 is `in_memory`, and source `n` is `on_disk[n - 1]`.
-    next: BinaryHeap<Reverse<(Labels, usize)>>,
+    heads: BinaryHeap<Reverse<(Labels, usize)>>,
     last: Option<Labels>,
 }
 
-impl<'a> Ordered<'a> {
+impl<'a> SortedSeriesMerge<'a> {
     /// `in_memory` must be sorted.
-    pub(super) fn new(loose: Vec<Labels>, on_disk: Vec<Places<'a>>) -> Result<Self, Error> {
-        let mut all = Self { loose: loose.into_iter(), on_disk, next: BinaryHeap::new(), last: None };
-        for at in 0..=all.on_disk.len() {
-            if let Some(labels) = all.of(at)? {
-                all.next.push(Reverse((labels, at)));
+    pub(super) fn new(in_memory: Vec<Labels>, on_disk: Vec<GenerationCursor<'a>>) -> Result<Self, Error> {
+        let mut merge =
+            Self { in_memory: in_memory.into_iter(), on_disk, heads: BinaryHeap::new(), last: None };
+        for source in 0..=merge.on_disk.len() {
+            if let Some(labels) = merge.next_from(source)? {
+                merge.heads.push(Reverse((labels, source)));
             }
         }
-        Ok(all)
+        Ok(merge)
     }
 
-    fn of(&mut self, at: usize) -> Result<Option<Labels>, Error> {
-        match at.checked_sub(1).and_then(|at| self.on_disk.get_mut(at)) {
-            Some(places) => places.next(),
-            None => Ok(self.loose.next()),
+    fn next_from(&mut self, source: usize) -> Result<Option<Labels>, Error> {
+        match source.checked_sub(1).and_then(|source| self.on_disk.get_mut(source)) {
+            Some(cursor) => cursor.next(),
+            None => Ok(self.in_memory.next()),
         }
     }
 
     /// Returns the next label set, or `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Labels>, Error> {
-        while let Some(at) = self.next.peek().map(|Reverse((_, at))| *at) {
-            let following = self.of(at)?;
-            let Some(mut first) = self.next.peek_mut() else { break };
+        while let Some(source) = self.heads.peek().map(|Reverse((_, source))| *source) {
+            let following = self.next_from(source)?;
+            let Some(mut first) = self.heads.peek_mut() else { break };
             let labels = match following {
                 Some(following) => std::mem::replace(&mut first.0.0, following),
                 None => PeekMut::pop(first).0.0,
@@ -68,48 +69,48 @@ impl<'a> Ordered<'a> {
 
 /// Iterates over selected series of a generation in label order. Excludes series with a label that sorts
 /// before `__name__`, because storage order differs from label order for them.
-pub(super) struct Places<'a> {
-    disk: GenerationReader<'a>,
+pub(super) struct GenerationCursor<'a> {
+    reader: GenerationReader<'a>,
     named: roaring::bitmap::IntoIter,
     /// Series without a metric name. They are first in storage order but last in label order.
     nameless: roaring::bitmap::IntoIter,
-    open: Option<(u32, StoredValue<'a>)>,
+    index_block: Option<(u32, StoredValue<'a>)>,
 }
 
-impl<'a> Places<'a> {
+impl<'a> GenerationCursor<'a> {
     /// Creates a cursor over `positions`, or over all series if that is `None`. Returns `None` if there are
     /// no series. Series with a label that sorts before `__name__` are passed to `on_unordered` instead.
     pub(super) fn new(
-        disk: GenerationReader<'a>,
-        places: Option<RoaringBitmap>,
-        loose: &mut dyn FnMut(Labels) -> Result<(), Error>,
+        reader: GenerationReader<'a>,
+        positions: Option<RoaringBitmap>,
+        on_unordered: &mut dyn FnMut(Labels) -> Result<(), Error>,
     ) -> Result<Option<Self>, Error> {
-        let mut named = match places {
-            Some(places) => places,
+        let mut named = match positions {
+            Some(positions) => positions,
             None => {
-                let mut all = RoaringBitmap::new();
-                all.insert_range(0..disk.series_count()?);
-                all
+                let mut positions = RoaringBitmap::new();
+                positions.insert_range(0..reader.series_count()?);
+                positions
             }
         };
         if named.is_empty() {
             return Ok(None);
         }
-        let mut early = RoaringBitmap::new();
-        disk.names(&mut |name| {
+        let mut unordered = RoaringBitmap::new();
+        reader.scan_label_names(&mut |name| {
             if name < METRIC_NAME {
-                disk.values(name, &mut |_, of| {
-                    early |= postings::decode(of)?;
+                reader.scan_label_values(name, &mut |_, encoded| {
+                    unordered |= postings::decode(encoded)?;
                     Ok(true)
                 })?;
             }
             Ok(name < METRIC_NAME)
         })?;
-        early &= &named;
-        named -= &early;
+        unordered &= &named;
+        named -= &unordered;
         let mut first_named = None;
-        disk.values(METRIC_NAME, &mut |_, of| {
-            first_named = postings::decode(of)?.min();
+        reader.scan_label_values(METRIC_NAME, &mut |_, encoded| {
+            first_named = postings::decode(encoded)?.min();
             Ok(false)
         })?;
         // Series without a metric name precede the first named series.
@@ -121,19 +122,19 @@ impl<'a> Places<'a> {
             }
             named -= &nameless;
         }
-        disk.series(&early, &mut |_, found| loose(found.labels()?))?;
+        reader.scan_series(&unordered, &mut |_, series| on_unordered(series.labels()?))?;
         let (named, nameless) = (named.into_iter(), nameless.into_iter());
-        Ok(Some(Self { disk, named, nameless, open: None }))
+        Ok(Some(Self { reader, named, nameless, index_block: None }))
     }
 
     fn next(&mut self) -> Result<Option<Labels>, Error> {
-        let Some(place) = self.named.next().or_else(|| self.nameless.next()) else { return Ok(None) };
-        let number = place / SERIES_PER_INDEX_BLOCK;
-        let block = match self.open.take() {
-            Some((open, block)) if open == number => block,
-            _ => self.disk.series_block(number)?,
+        let Some(position) = self.named.next().or_else(|| self.nameless.next()) else { return Ok(None) };
+        let number = position / SERIES_PER_INDEX_BLOCK;
+        let block = match self.index_block.take() {
+            Some((loaded, block)) if loaded == number => block,
+            _ => self.reader.series_block(number)?,
         };
-        let (_, block) = self.open.insert((number, block));
-        self.disk.labels_in(block, place).map(Some)
+        let (_, block) = self.index_block.insert((number, block));
+        self.reader.decode_labels(block, position).map(Some)
     }
 }

@@ -1,87 +1,95 @@
 //! Contiguous storage for columns that have stopped growing. The overhead per series is 10 bytes, compared
 //! with about 80 for a growing column.
 
-use super::chunks::{self, Chunks};
-use super::column::Rest;
-use super::stream::{Floats, Stream};
+use super::chunks::{self, ChunkPool};
+use super::column::NonFloatData;
+use super::stream::{EncodedSamples, SampleEncoder};
 
 /// Same size as a page of the chunk pool. The allocator can then reuse the pages that one shard freed for the
 /// next shard, so memory usage does not grow while all shards pack their columns.
-const PAGE: usize = chunks::PAGE_BYTES;
+const PACKED_PAGE_BYTES: usize = chunks::PAGE_BYTES;
 /// The offset that marks a removed column.
-const TAKEN: u32 = u32::MAX;
+const REMOVED_OFFSET: u32 = u32::MAX;
 
 /// Read-only columns by series ID.
 #[derive(Clone, Default)]
-pub(super) struct Packed {
+pub(super) struct PackedColumns {
     /// Series IDs in ascending order, each with the offset of its samples. Offsets assume that all earlier
     /// pages are full.
     series: Box<[(u32, u32)]>,
-    pages: Pages,
+    pages: PackedPages,
     /// Parallel to `series`. Ends at the last column that has non-float data.
-    rests: Vec<Option<Box<Rest>>>,
-    taken: usize,
+    non_floats: Vec<Option<Box<NonFloatData>>>,
+    removed: usize,
     /// Whether the encoded samples have moved to the scratch file, leaving only column headers in the pages.
     is_spilled: bool,
 }
 
 /// Pages of packed columns. A column never spans pages; an oversized column gets a larger page.
 #[derive(Clone, Default)]
-struct Pages {
-    all: Vec<Vec<u8>>,
+struct PackedPages {
+    pages: Vec<Vec<u8>>,
     bytes: usize,
 }
 
-impl Pages {
+impl PackedPages {
     /// Packs the columns into pages, and stores the offset of each in the accompanying reference.
-    fn of<'a>(all: impl Iterator<Item = (Floats<'a>, &'a mut u32)>) -> Self {
+    fn from_columns<'a>(columns: impl Iterator<Item = (EncodedSamples<'a>, &'a mut u32)>) -> Self {
         let (mut pages, mut bytes) = (Vec::<Vec<u8>>::new(), Vec::new());
-        for (floats, begin) in all {
+        for (floats, offset) in columns {
             bytes.clear();
             floats.pack(&mut bytes);
-            if pages.last().is_none_or(|page| page.len() + bytes.len() > PAGE) {
-                pages.push(Vec::with_capacity(PAGE.max(bytes.len())));
+            if pages.last().is_none_or(|page| page.len() + bytes.len() > PACKED_PAGE_BYTES) {
+                pages.push(Vec::with_capacity(PACKED_PAGE_BYTES.max(bytes.len())));
             }
             let last = pages.len() - 1;
-            *begin = (last * PAGE + pages[last].len()) as u32;
+            *offset = (last * PACKED_PAGE_BYTES + pages[last].len()) as u32;
             pages[last].extend_from_slice(&bytes);
         }
         pages.last_mut().into_iter().for_each(Vec::shrink_to_fit);
-        Self { bytes: pages.iter().map(Vec::capacity).sum(), all: pages }
+        Self { bytes: pages.iter().map(Vec::capacity).sum(), pages: pages }
     }
 
-    fn floats(&self, begin: u32) -> Floats<'_> {
-        Floats::packed(&self.all[begin as usize / PAGE][begin as usize % PAGE..])
+    fn floats(&self, offset: u32) -> EncodedSamples<'_> {
+        EncodedSamples::from_packed(
+            &self.pages[offset as usize / PACKED_PAGE_BYTES][offset as usize % PACKED_PAGE_BYTES..],
+        )
     }
 }
 
 /// Returns the index of `id` in a list that is sorted by ID.
-pub(super) fn place_of(series: &[(u32, u32)], id: u32) -> Option<usize> {
+pub(super) fn index_of_id(series: &[(u32, u32)], id: u32) -> Option<usize> {
     // IDs are contiguous unless a series was evicted.
     let guess = id.checked_sub(series.first()?.0)? as usize;
     match series.get(guess) {
-        Some((known, _)) if *known == id => Some(guess),
+        Some((guessed_id, _)) if *guessed_id == id => Some(guess),
         _ => series.binary_search_by_key(&id, |(id, _)| *id).ok(),
     }
 }
 
-impl Packed {
+impl PackedColumns {
     /// Returns whether every offset would fit in 32 bits after packing `columns` columns from `chunks`.
-    pub(super) fn can_hold(columns: usize, chunks: &Chunks) -> bool {
+    pub(super) fn can_hold(columns: usize, chunks: &ChunkPool) -> bool {
         // Pages are at least half full on average, because any two consecutive pages hold more than one page
         // of data.
-        2 * (chunks.bytes() + columns * Stream::PACKED_EXTRA + PAGE) < TAKEN as usize
+        2 * (chunks.bytes() + columns * SampleEncoder::MAX_PACKED_OVERHEAD_BYTES + PACKED_PAGE_BYTES)
+            < REMOVED_OFFSET as usize
     }
 
     /// Packs the columns, which must have distinct IDs and pass [`PackedColumns::can_hold`].
-    pub(super) fn new(mut columns: Vec<(u32, Stream, Option<Box<Rest>>)>, chunks: &Chunks) -> Self {
+    pub(super) fn new(
+        mut columns: Vec<(u32, SampleEncoder, Option<Box<NonFloatData>>)>,
+        chunks: &ChunkPool,
+    ) -> Self {
         columns.sort_unstable_by_key(|(id, ..)| *id);
         let mut series: Box<[_]> = columns.iter().map(|(id, ..)| (*id, 0)).collect();
-        let floats = columns.iter().map(|(_, stream, _)| stream.floats(chunks));
-        let pages = Pages::of(floats.zip(series.iter_mut().map(|(_, begin)| begin)));
-        let with_rest = columns.iter().rposition(|(.., rest)| rest.is_some()).map_or(0, |at| at + 1);
-        let rests = columns[..with_rest].iter_mut().map(|(.., rest)| rest.take()).collect();
-        Self { series, pages, rests, taken: 0, is_spilled: false }
+        let floats = columns.iter().map(|(_, encoder, _)| encoder.floats(chunks));
+        let pages = PackedPages::from_columns(floats.zip(series.iter_mut().map(|(_, offset)| offset)));
+        let non_float_len =
+            columns.iter().rposition(|(.., non_float)| non_float.is_some()).map_or(0, |index| index + 1);
+        let non_floats =
+            columns[..non_float_len].iter_mut().map(|(.., non_float)| non_float.take()).collect();
+        Self { series, pages, non_floats, removed: 0, is_spilled: false }
     }
 
     /// Returns the approximate number of bytes that a spill would free.
@@ -90,36 +98,39 @@ impl Packed {
     }
 
     /// Drops the encoded samples of all columns after they were written to the scratch file.
-    pub(super) fn spilled(&mut self) {
+    pub(super) fn mark_spilled(&mut self) {
         if !std::mem::replace(&mut self.is_spilled, true) {
-            let left = self.series.iter_mut().map(|(_, begin)| begin).filter(|begin| **begin != TAKEN);
-            self.pages = Pages::of(left.map(|begin| (self.pages.floats(*begin).all_spilled(), begin)));
+            let remaining =
+                self.series.iter_mut().map(|(_, offset)| offset).filter(|offset| **offset != REMOVED_OFFSET);
+            self.pages = PackedPages::from_columns(
+                remaining.map(|offset| (self.pages.floats(*offset).into_spilled(), offset)),
+            );
         }
     }
 
     /// Returns the number of remaining columns.
     pub(super) fn len(&self) -> usize {
-        self.series.len() - self.taken
+        self.series.len() - self.removed
     }
 
     /// Returns whether more than half of the columns have been removed.
-    pub(super) fn is_mostly_taken(&self) -> bool {
-        self.taken > self.len()
+    pub(super) fn is_mostly_removed(&self) -> bool {
+        self.removed > self.len()
     }
 
     /// Returns the memory usage in bytes, excluding non-float data. Removing a column does not reduce it.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.series) + self.pages.bytes + size_of_val(self.rests.as_slice())
+        size_of_val(&*self.series) + self.pages.bytes + size_of_val(self.non_floats.as_slice())
     }
 
     /// Returns the series IDs of the remaining columns.
     pub(super) fn keys(&self) -> impl Iterator<Item = &u32> {
-        self.series.iter().filter(|(_, begin)| *begin != TAKEN).map(|(id, _)| id)
+        self.series.iter().filter(|(_, offset)| *offset != REMOVED_OFFSET).map(|(id, _)| id)
     }
 
     fn find(&self, id: u32) -> Option<usize> {
-        place_of(&self.series, id).filter(|place| self.series[*place].1 != TAKEN)
+        index_of_id(&self.series, id).filter(|index| self.series[*index].1 != REMOVED_OFFSET)
     }
 
     pub(super) fn contains(&self, id: u32) -> bool {
@@ -127,41 +138,44 @@ impl Packed {
     }
 
     /// Returns the encoded samples and the non-float data of a series.
-    pub(super) fn get(&self, id: u32) -> Option<(Floats<'_>, Option<&Rest>)> {
-        let place = self.find(id)?;
-        Some((self.pages.floats(self.series[place].1), self.rests.get(place).and_then(Option::as_deref)))
+    pub(super) fn get(&self, id: u32) -> Option<(EncodedSamples<'_>, Option<&NonFloatData>)> {
+        let index = self.find(id)?;
+        Some((self.pages.floats(self.series[index].1), self.non_floats.get(index).and_then(Option::as_deref)))
     }
 
     /// Removes the column of a series and returns its non-float data.
-    pub(super) fn take(&mut self, id: u32) -> Option<Box<Rest>> {
-        let place = self.find(id)?;
-        self.series[place].1 = TAKEN;
-        self.taken += 1;
-        self.rests.get_mut(place)?.take()
+    pub(super) fn remove(&mut self, id: u32) -> Option<Box<NonFloatData>> {
+        let index = self.find(id)?;
+        self.series[index].1 = REMOVED_OFFSET;
+        self.removed += 1;
+        self.non_floats.get_mut(index)?.take()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::column::Column;
+    use crate::metrics::column::SeriesColumn;
 
     #[test]
-    fn columns_of_any_length_are_found_on_their_pages() {
-        let mut chunks = Chunks::default();
+    fn reads_columns_of_any_length_across_pages() {
+        let mut chunks = ChunkPool::default();
         let lens = [300, 1_500, 1, 9_000, 1_500, 1_500, 1_500, 5];
-        let value = |id: u32, at: u32| f64::from(id + at).sqrt();
+        let value = |id: u32, index: u32| f64::from(id + index).sqrt();
         let column = |(id, len): (u32, u32)| {
-            let mut stream = Stream::default();
-            (0..len).for_each(|at| stream.push(&mut chunks, at, value(id, at)));
-            (id, stream, None)
+            let mut encoder = SampleEncoder::default();
+            (0..len).for_each(|index| encoder.push(&mut chunks, index, value(id, index)));
+            (id, encoder, None)
         };
-        let packed = Packed::new((0..).zip(lens).map(column).collect(), &chunks);
-        assert!(packed.pages.all.len() >= 4 && packed.pages.all.iter().any(|page| page.len() > PAGE));
+        let packed = PackedColumns::new((0..).zip(lens).map(column).collect(), &chunks);
+        assert!(
+            packed.pages.pages.len() >= 4
+                && packed.pages.pages.iter().any(|page| page.len() > PACKED_PAGE_BYTES)
+        );
         for (id, len) in (0..).zip(lens) {
-            let column = Column { floats: packed.get(id).unwrap().0, spilled: None, rest: None };
-            let floats = column.between(0, 0, i64::MAX).floats;
-            assert!(floats.into_iter().eq((0..len).map(|at| value(id, at))), "{id}");
+            let column = SeriesColumn { floats: packed.get(id).unwrap().0, spilled: None, non_float: None };
+            let floats = column.points_between(0, 0, i64::MAX).floats;
+            assert!(floats.into_iter().eq((0..len).map(|index| value(id, index))), "{id}");
         }
     }
 }

@@ -9,21 +9,21 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::deletes::Ranges;
-use super::merge::Pieces;
+use super::deletes::DeletedRanges;
+use super::merge::SampleMerger;
 use super::registry::FastMap;
-use super::values::{Block, Scratch};
+use super::values::{DecodeBuffers, ValueBlock};
 use crate::Error;
-use crate::window::cache::{Place, Times};
+use crate::window::cache::{TimestampColumns, ValueLocation};
 use crate::window::disk::GenerationReader;
 
 /// When the loaded blocks exceed this size, pending runs are decoded. Tests use a small limit so that they
 /// reach it too.
-const HELD_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
+const MAX_LOADED_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
 
 /// Consecutive samples of one series that are not decoded yet. Refers to blocks in [`LoadedBlocks`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct SampleRun {
     /// Index of the loaded value block, in which `slot` selects the series.
     block: u32,
     slot: u32,
@@ -35,7 +35,7 @@ pub(crate) struct Piece {
     to: u32,
 }
 
-impl Piece {
+impl SampleRun {
     /// Returns the number of samples.
     pub(crate) fn len(self) -> usize {
         (self.to - self.from) as usize
@@ -44,27 +44,27 @@ impl Piece {
 
 /// The value and timestamp blocks that pending [`SampleRun`]s refer to.
 #[derive(Default)]
-pub(crate) struct Blocks {
-    values: Vec<Arc<Block>>,
-    times: Vec<Arc<Times>>,
+pub(crate) struct LoadedBlocks {
+    values: Vec<Arc<ValueBlock>>,
+    times: Vec<Arc<TimestampColumns>>,
     /// This field and `time_blocks` map block numbers of the current generation to indexes in `values` and
     /// `times`.
-    value_block: Option<(u32, u32)>,
+    current_value_block: Option<(u32, u32)>,
     time_blocks: FastMap<u32, u32>,
-    held_bytes: usize,
-    scratch: Scratch,
+    loaded_bytes: usize,
+    scratch: DecodeBuffers,
 }
 
-impl Blocks {
+impl LoadedBlocks {
     /// Resets the block lookup. Call this before finding runs in a different generation.
-    pub(crate) fn turn_to_another_generation(&mut self) {
-        self.value_block = None;
+    pub(crate) fn start_generation(&mut self) {
+        self.current_value_block = None;
         self.time_blocks.clear();
     }
 
     /// Returns whether the caller should decode its pending runs and release the blocks.
-    pub(crate) fn are_many(&self) -> bool {
-        self.held_bytes > HELD_BYTES
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.loaded_bytes > MAX_LOADED_BYTES
     }
 
     /// Releases all blocks, which invalidates all runs.
@@ -74,12 +74,12 @@ impl Blocks {
 
     /// Releases all value blocks but the current one, and all timestamp blocks if there are more than
     /// `max_time_blocks`. This invalidates all runs.
-    pub(crate) fn let_go(&mut self, most_times: usize) {
-        if let Some((_, at)) = &mut self.value_block {
-            self.values.drain(..*at as usize);
-            *at = 0;
+    pub(crate) fn release_blocks(&mut self, max_time_blocks: usize) {
+        if let Some((_, index)) = &mut self.current_value_block {
+            self.values.drain(..*index as usize);
+            *index = 0;
         }
-        if self.times.len() > most_times {
+        if self.times.len() > max_time_blocks {
             self.times.clear();
             self.time_blocks.clear();
         }
@@ -88,98 +88,102 @@ impl Blocks {
     /// Finds the samples of a series in `[from_ms, until_ms]`. For a series with histograms, the run also
     /// includes the earlier samples, because counter reset hints depend on them. Pass series in ascending
     /// order, so that each block is loaded once.
-    pub(crate) fn find(
+    pub(crate) fn find_run(
         &mut self,
-        disk: &GenerationReader<'_>,
-        place: Place,
+        reader: &GenerationReader<'_>,
+        location: ValueLocation,
         from_ms: i64,
         until_ms: i64,
-    ) -> Result<Option<Piece>, Error> {
-        let block = self.value_block(disk, place.block)?;
+    ) -> Result<Option<SampleRun>, Error> {
+        let block = self.load_value_block(reader, location.block)?;
         let values = self.values(block)?;
-        let slot = place.slot as usize;
+        let slot = location.slot as usize;
         let from_ms = if values.has_histograms(slot)? { i64::MIN } else { from_ms };
-        let number = values.times(slot)?;
-        let per_block = disk.columns_per_block() as u32;
-        let times = self.time_block(disk, number / per_block)?;
+        let number = values.times_number(slot)?;
+        let per_block = reader.columns_per_block() as u32;
+        let times = self.load_time_block(reader, number / per_block)?;
         let column = number % per_block;
         let t_ms = self.times(times, column)?;
         let from = t_ms.partition_point(|t| *t < from_ms) as u32;
         let to = t_ms.partition_point(|t| *t <= until_ms) as u32;
-        Ok((from < to).then_some(Piece { block, slot: place.slot, times, column, from, to }))
+        Ok((from < to).then_some(SampleRun { block, slot: location.slot, times, column, from, to }))
     }
 
     /// Returns the parts of a run that are outside the deleted ranges.
-    pub(crate) fn without(&self, piece: Piece, ranges: &Ranges) -> Result<SmallVec<[Piece; 4]>, Error> {
-        let kept = ranges.kept(self.t_ms(piece)?);
-        Ok(kept
-            .map(|run| Piece {
-                from: piece.from + run.start as u32,
-                to: piece.from + run.end as u32,
-                ..piece
+    pub(crate) fn without_ranges(
+        &self,
+        run: SampleRun,
+        ranges: &DeletedRanges,
+    ) -> Result<SmallVec<[SampleRun; 4]>, Error> {
+        let surviving = ranges.surviving_runs(self.timestamps(run)?);
+        Ok(surviving
+            .map(|range| SampleRun {
+                from: run.from + range.start as u32,
+                to: run.from + range.end as u32,
+                ..run
             })
             .collect())
     }
 
     /// Returns the timestamps of a run in milliseconds, in ascending order.
-    pub(crate) fn t_ms(&self, piece: Piece) -> Result<&[i64], Error> {
-        let all = self.times(piece.times, piece.column)?;
-        all.get(piece.from as usize..piece.to as usize).ok_or_else(lost)
+    pub(crate) fn timestamps(&self, run: SampleRun) -> Result<&[i64], Error> {
+        let column = self.times(run.times, run.column)?;
+        column.get(run.from as usize..run.to as usize).ok_or_else(missing_block_error)
     }
 
     /// Decodes the runs of one series into `merger`. The runs must be in WAL order.
-    pub(crate) fn read(&mut self, pieces: &[Piece], all: &mut Pieces) -> Result<(), Error> {
-        all.make_room(pieces.iter().map(|piece| piece.len()).sum());
+    pub(crate) fn read(&mut self, runs: &[SampleRun], merger: &mut SampleMerger) -> Result<(), Error> {
+        merger.reserve(runs.iter().map(|run| run.len()).sum());
         let mut scratch = std::mem::take(&mut self.scratch);
-        for piece in pieces {
-            let t_ms = self.times(piece.times, piece.column)?;
-            let (from, to) = (piece.from as usize, piece.to as usize);
-            let first_ms = t_ms.get(from).copied().ok_or_else(lost)?;
-            let into = all.place(first_ms);
-            self.values(piece.block)?.append(piece.slot as usize, t_ms, from..to, &mut scratch, into)?;
+        for run in runs {
+            let t_ms = self.times(run.times, run.column)?;
+            let (from, to) = (run.from as usize, run.to as usize);
+            let first_ms = t_ms.get(from).copied().ok_or_else(missing_block_error)?;
+            let buffer = merger.buffer_for(first_ms);
+            self.values(run.block)?.append(run.slot as usize, t_ms, from..to, &mut scratch, buffer)?;
         }
         self.scratch = scratch;
         Ok(())
     }
 
-    fn value_block(&mut self, disk: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
-        match self.value_block {
-            Some((known, at)) if known == number => Ok(at),
+    fn load_value_block(&mut self, reader: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
+        match self.current_value_block {
+            Some((loaded, index)) if loaded == number => Ok(index),
             _ => {
-                let at = self.values.len() as u32;
-                let block = disk.value_block(number)?;
-                self.held_bytes += block.bytes();
+                let index = self.values.len() as u32;
+                let block = reader.value_block(number)?;
+                self.loaded_bytes += block.bytes();
                 self.values.push(block);
-                self.value_block = Some((number, at));
-                Ok(at)
+                self.current_value_block = Some((number, index));
+                Ok(index)
             }
         }
     }
 
-    fn time_block(&mut self, disk: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
+    fn load_time_block(&mut self, reader: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
         match self.time_blocks.entry(number) {
-            Entry::Occupied(known) => Ok(*known.get()),
-            Entry::Vacant(new) => {
-                let at = self.times.len() as u32;
-                let columns = disk.time_block(number)?;
-                self.held_bytes +=
+            Entry::Occupied(loaded) => Ok(*loaded.get()),
+            Entry::Vacant(vacant) => {
+                let index = self.times.len() as u32;
+                let columns = reader.time_block(number)?;
+                self.loaded_bytes +=
                     columns.iter().map(|column| column.len() * size_of::<i64>()).sum::<usize>();
                 self.times.push(columns);
-                Ok(*new.insert(at))
+                Ok(*vacant.insert(index))
             }
         }
     }
 
-    fn values(&self, at: u32) -> Result<&Block, Error> {
-        self.values.get(at as usize).map(|block| &**block).ok_or_else(lost)
+    fn values(&self, index: u32) -> Result<&ValueBlock, Error> {
+        self.values.get(index as usize).map(|block| &**block).ok_or_else(missing_block_error)
     }
 
-    fn times(&self, at: u32, column: u32) -> Result<&[i64], Error> {
-        let column = self.times.get(at as usize).and_then(|columns| columns.get(column as usize));
-        column.map(Vec::as_slice).ok_or_else(|| Error::corrupt("a series has no timestamps"))
+    fn times(&self, index: u32, column: u32) -> Result<&[i64], Error> {
+        let column = self.times.get(index as usize).and_then(|columns| columns.get(column as usize));
+        column.map(Vec::as_slice).ok_or_else(|| Error::corrupt("timestamp column of a series is missing"))
     }
 }
 
-fn lost() -> Error {
-    Error::corrupt("a block was lost while it was read")
+fn missing_block_error() -> Error {
+    Error::corrupt("sample run refers to a block that is not loaded")
 }

@@ -6,151 +6,160 @@ use std::collections::hash_map::Entry;
 
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
-use tricord_model::{Exemplar, Labels, Matcher, Points, Seq, ShardId};
+use tricord_model::{Exemplar, Labels, Matcher, Seq, SeriesPoints, ShardId};
 use tricord_promql::storage::set_reset_hints;
 
-use super::deletes::Deletes;
-use super::disk::Chosen;
+use super::deletes::TombstoneMatcher;
+use super::disk::SelectedSeries;
 use super::flush::sort_exemplars;
-use super::merge::{Pieces, drop_before};
-use super::pieces::{Blocks, Piece};
+use super::merge::{SampleMerger, drop_before};
+use super::pieces::{LoadedBlocks, SampleRun};
 use super::registry::FastMap;
-use super::spilled::ReadAhead;
+use super::spilled::ScratchFileReader;
 use crate::Error;
-use crate::reader::{Range, Reader};
+use crate::reader::{StoreReader, TimeRange};
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
-use crate::window::cache::{Kind, Row};
+use crate::window::cache::{CacheKeyKind, CachedSeries};
 
 /// If a query covers at least this many generations of a shard, the set of generations with matching series
 /// is cached.
-const MANY: usize = 4;
+const CACHE_MIN_GENERATIONS: usize = 4;
 /// If a query covers at least this many shards, the set of shards with matching series is cached. The shard
 /// batches of a fragment are smaller and vary over time.
-const MANY_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
+const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
 
 /// The generations that a query must read in one shard.
-struct InShard {
+struct ShardScan {
     id: ShardId,
     /// The shard's range in the list of generations of all shards.
     generations: std::ops::Range<usize>,
-    deletes: Deletes,
+    deletes: TombstoneMatcher,
 }
 
 /// The samples collected for one series. Samples on disk precede samples in the head in WAL order.
-struct Series {
+struct CollectedSeries {
     labels: Labels,
     /// Runs that are not decoded yet. They follow the samples in `decoded`.
-    found: SmallVec<[Piece; 8]>,
-    read: Pieces,
-    head: Vec<Points>,
+    pending_runs: SmallVec<[SampleRun; 8]>,
+    decoded: SampleMerger,
+    head: Vec<SeriesPoints>,
 }
 
 /// Collects the series of one query and enforces its sample limit.
-struct Gathered {
+struct SampleCollector {
     by_fingerprint: FastMap<u128, u32>,
-    series: Vec<Series>,
-    blocks: Blocks,
+    series: Vec<CollectedSeries>,
+    blocks: LoadedBlocks,
     samples: u64,
     max_samples: u64,
     /// Series whose labels sort after this label set are skipped.
     last: Option<Labels>,
 }
 
-impl Gathered {
-    fn new(max_samples: u64, last: Option<Labels>) -> Self {
-        let (by_fingerprint, series, blocks) = (FastMap::default(), Vec::new(), Blocks::default());
+impl SampleCollector {
+    fn vacant(max_samples: u64, last: Option<Labels>) -> Self {
+        let (by_fingerprint, series, blocks) = (FastMap::default(), Vec::new(), LoadedBlocks::default());
         Self { by_fingerprint, series, blocks, samples: 0, max_samples, last }
     }
 
-    fn wants(&self, labels: &Labels) -> bool {
+    fn is_within_limit(&self, labels: &Labels) -> bool {
         self.last.as_ref().is_none_or(|last| labels <= last)
     }
 
     fn labels(&self, fingerprint: u128) -> Option<Labels> {
-        let at = self.by_fingerprint.get(&fingerprint)?;
-        self.series.get(*at as usize).map(|series| series.labels.clone())
+        let index = self.by_fingerprint.get(&fingerprint)?;
+        self.series.get(*index as usize).map(|series| series.labels.clone())
     }
 
     /// Counts `samples` against the query limit and returns the series, creating it if necessary.
-    fn series(&mut self, fingerprint: u128, samples: usize, labels: &Labels) -> Result<&mut Series, Error> {
+    fn charge_series(
+        &mut self,
+        fingerprint: u128,
+        samples: usize,
+        labels: &Labels,
+    ) -> Result<&mut CollectedSeries, Error> {
         self.samples += samples as u64;
         if self.samples > self.max_samples {
-            return Err(Error::Limit { what: "samples", limit: self.max_samples });
+            return Err(Error::QueryLimit { resource: "samples", limit: self.max_samples });
         }
-        let at = match self.by_fingerprint.entry(fingerprint) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => {
-                let at = self.series.len() as u32;
+        let index = match self.by_fingerprint.entry(fingerprint) {
+            Entry::Occupied(existing) => *existing.get(),
+            Entry::Vacant(vacant) => {
+                let index = self.series.len() as u32;
                 let labels = labels.clone();
-                self.series.push(Series {
+                self.series.push(CollectedSeries {
                     labels,
-                    found: SmallVec::new(),
-                    read: Pieces::default(),
+                    pending_runs: SmallVec::new(),
+                    decoded: SampleMerger::default(),
                     head: Vec::new(),
                 });
-                *new.insert(at)
+                *vacant.insert(index)
             }
         };
-        self.series.get_mut(at as usize).ok_or_else(|| Error::corrupt("a series was lost while it was read"))
+        self.series
+            .get_mut(index as usize)
+            .ok_or_else(|| Error::corrupt("collected series index is out of range"))
     }
 
-    fn found(&mut self, row: &Row, piece: Piece, range: Range) -> Result<(), Error> {
-        let samples = range.count(self.blocks.t_ms(piece)?);
-        self.series(row.fingerprint, samples, &row.labels)?.found.push(piece);
+    fn add_run(&mut self, row: &CachedSeries, run: SampleRun, range: TimeRange) -> Result<(), Error> {
+        let samples = range.count(self.blocks.timestamps(run)?);
+        self.charge_series(row.fingerprint, samples, &row.labels)?.pending_runs.push(run);
         Ok(())
     }
 
     /// Adds the parts of a run that are not deleted. `deletes` is `None` if no tombstone affects the
     /// generation, which already has the deletes up to `applied_through` applied.
-    fn take(
+    fn add_surviving_runs(
         &mut self,
-        row: &Row,
-        piece: Piece,
-        deletes: Option<&mut Deletes>,
-        deleted: Seq,
-        range: Range,
+        row: &CachedSeries,
+        run: SampleRun,
+        deletes: Option<&mut TombstoneMatcher>,
+        applied_through: Seq,
+        range: TimeRange,
     ) -> Result<(), Error> {
-        let Some(deletes) = deletes else { return self.found(row, piece, range) };
-        let hidden = deletes.ranges(row.fingerprint, &row.labels, deleted);
-        for piece in self.blocks.without(piece, &hidden)? {
-            self.found(row, piece, range)?;
+        let Some(deletes) = deletes else { return self.add_run(row, run, range) };
+        let deleted_ranges = deletes.deleted_ranges(row.fingerprint, &row.labels, applied_through);
+        for run in self.blocks.without_ranges(run, &deleted_ranges)? {
+            self.add_run(row, run, range)?;
         }
         Ok(())
     }
 
     /// Decodes the pending runs if the loaded blocks use too much memory.
-    fn bound(&mut self) -> Result<(), Error> {
-        if self.blocks.are_many() { self.read_found() } else { Ok(()) }
+    fn enforce_memory_limit(&mut self) -> Result<(), Error> {
+        if self.blocks.is_over_limit() { self.decode_pending() } else { Ok(()) }
     }
 
     /// Decodes the pending runs and releases their blocks.
-    fn read_found(&mut self) -> Result<(), Error> {
-        for Series { found, read, .. } in self.series.iter_mut().filter(|series| !series.found.is_empty()) {
-            self.blocks.read(found, read)?;
-            found.clear();
+    fn decode_pending(&mut self) -> Result<(), Error> {
+        for CollectedSeries { pending_runs, decoded, .. } in
+            self.series.iter_mut().filter(|series| !series.pending_runs.is_empty())
+        {
+            self.blocks.read(pending_runs, decoded)?;
+            pending_runs.clear();
         }
         self.blocks.clear();
         Ok(())
     }
 }
 
-impl Reader {
+impl StoreReader {
     /// Returns the series that satisfy all matchers, sorted by labels, with their samples in
     /// `(after_ms, until_ms]`. Omits series without samples in the range. Histograms get counter reset hints
     /// from [`set_reset_hints`], which also considers earlier samples in the same window.
     ///
     /// # Errors
-    /// [`Error::Limit`] if the query would read more than `max_samples`, [`Error::Corrupt`] if stored data is
-    /// corrupt, or [`Error::Cancelled`] if the query is canceled.
+    /// [`Error::QueryLimit`] if the query would read more than `max_samples`, [`Error::Corrupt`] if stored
+    /// data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn select(
         &self,
         matchers: &[Matcher],
         after_ms: i64,
         until_ms: i64,
         max_samples: u64,
-    ) -> Result<Vec<(Labels, Points)>, Error> {
+    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let mut series = self.select_unsorted(matchers, after_ms, until_ms, max_samples)?;
         series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         Ok(series)
@@ -163,7 +172,7 @@ impl Reader {
         after_ms: i64,
         until_ms: i64,
         max_samples: u64,
-    ) -> Result<Vec<(Labels, Points)>, Error> {
+    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         self.select_up_to(matchers, (after_ms, until_ms), max_samples, None)
     }
 
@@ -175,98 +184,113 @@ impl Reader {
         (after_ms, until_ms): (i64, i64),
         max_samples: u64,
         last: Option<&Labels>,
-    ) -> Result<Vec<(Labels, Points)>, Error> {
+    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let from_ms = after_ms.saturating_add(1);
-        let Some(range) = self.range(from_ms, until_ms) else { return Ok(Vec::new()) };
+        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(Vec::new()) };
         if after_ms == i64::MAX {
             return Ok(Vec::new());
         }
-        let mut gathered = Gathered::new(max_samples, last.cloned());
+        let mut collector = SampleCollector::vacant(max_samples, last.cloned());
         let (mut generations, mut shards) = (Vec::new(), Vec::with_capacity(self.handles.len()));
         for handle in self.handles.iter() {
             self.check_cancel_at(0)?;
             let from = generations.len();
-            let deletes = self.select_head(handle, matchers, range, &mut generations, &mut gathered)?;
+            let deletes = self.select_head(handle, matchers, range, &mut generations, &mut collector)?;
             if generations.len() > from {
-                shards.push(InShard { id: handle.id, generations: from..generations.len(), deletes });
+                shards.push(ShardScan { id: handle.id, generations: from..generations.len(), deletes });
             }
         }
-        let all = shards
-            .iter()
-            .flat_map(|shard| generations[shard.generations.clone()].iter().map(|of| (shard.id, of)));
-        let key = (shards.len() >= MANY_SHARDS).then(|| self.having(Kind::ShardsHaving, matchers, all));
-        self.each_having(key, shards, |InShard { id, generations: at, mut deletes }| {
-            self.check_cancel_at(0)?;
-            let (generations, mut has_any) = (&generations[at], false);
-            let all = generations.iter().map(|of| (id, of));
-            let key = (generations.len() >= MANY).then(|| self.having(Kind::Having, matchers, all));
-            self.each_having(key, generations, |of| {
-                self.check_cancel()?;
-                let deletes = self.hide(&deletes, of).then_some(&mut deletes);
-                let has = self.select_disk(id, *of, deletes, matchers, range, &mut gathered)?;
-                has_any |= has;
-                Ok(has)
-            })?;
-            Ok(has_any)
-        })?;
-        self.put_together(gathered, range)
+        let keyed_generations = shards.iter().flat_map(|shard| {
+            generations[shard.generations.clone()].iter().map(|generation| (shard.id, generation))
+        });
+        let key = (shards.len() >= CACHE_MIN_SHARDS)
+            .then(|| self.match_cache_key(CacheKeyKind::MatchingShards, matchers, keyed_generations));
+        self.for_each_matching(
+            key,
+            shards,
+            |ShardScan { id, generations: generation_range, mut deletes }| {
+                self.check_cancel_at(0)?;
+                let (generations, mut has_any) = (&generations[generation_range], false);
+                let keyed_generations = generations.iter().map(|generation| (id, generation));
+                let key = (generations.len() >= CACHE_MIN_GENERATIONS).then(|| {
+                    self.match_cache_key(CacheKeyKind::MatchingGenerations, matchers, keyed_generations)
+                });
+                self.for_each_matching(key, generations, |generation| {
+                    self.check_cancel()?;
+                    let deletes = self.has_tombstones(&deletes, generation).then_some(&mut deletes);
+                    let has_match =
+                        self.select_disk(id, *generation, deletes, matchers, range, &mut collector)?;
+                    has_any |= has_match;
+                    Ok(has_match)
+                })?;
+                Ok(has_any)
+            },
+        )?;
+        self.assemble_series(collector, range)
     }
 
     /// Returns the cache key for the subset of these generations, or of their shards, that has matching
     /// series. The subset is usually small, so one cache lookup replaces a lookup per generation.
-    fn having<'g>(
+    fn match_cache_key<'g>(
         &self,
-        kind: Kind,
+        kind: CacheKeyKind,
         matchers: &[Matcher],
         generations: impl Iterator<Item = (ShardId, &'g (i64, ManifestEntry))>,
     ) -> u128 {
         let mut key = self.core.cache.key(kind);
         key.bytes(self.tenant.as_str().as_bytes()).number(matchers.len() as u64);
         matchers.iter().for_each(|matcher| _ = key.matcher(matcher));
-        generations.for_each(|(shard, of)| _ = key.generation(shard, of));
+        generations.for_each(|(shard, generation)| _ = key.generation(shard, generation));
         key.finish()
     }
 
     /// Calls `read` for the items that had matching series according to the cache entry `key`. Without such
     /// an entry, calls it for all items and caches the outcome. `read` returns whether the item has matching
     /// series.
-    fn each_having<T>(
+    fn for_each_matching<T>(
         &self,
         key: Option<u128>,
         items: impl IntoIterator<Item = T>,
         mut read: impl FnMut(T) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let known = key.and_then(|key| self.core.cache.known_places(key));
-        let mut having = RoaringBitmap::new();
-        for (at, item) in (0..).zip(items) {
-            if known.as_ref().is_none_or(|known| known.contains(at)) && read(item)? && known.is_none() {
-                having.insert(at);
+        let cached = key.and_then(|key| self.core.cache.cached_positions(key));
+        let mut matched = RoaringBitmap::new();
+        for (index, item) in (0..).zip(items) {
+            if cached.as_ref().is_none_or(|cached| cached.contains(index)) && read(item)? && cached.is_none()
+            {
+                matched.insert(index);
             }
         }
-        if let (Some(key), None) = (key, known) {
-            self.core.cache.places(key, || Ok::<_, Error>(having))?;
+        if let (Some(key), None) = (key, cached) {
+            self.core.cache.positions(key, || Ok::<_, Error>(matched))?;
         }
         Ok(())
     }
 
     /// Decodes the pending runs and merges them with the samples from the head. Omits series without samples.
-    fn put_together(&self, gathered: Gathered, range: Range) -> Result<Vec<(Labels, Points)>, Error> {
-        let Gathered { series, mut blocks, .. } = gathered;
-        let mut all = Vec::with_capacity(series.len());
-        for (at, Series { labels, found, mut read, head }) in series.into_iter().enumerate() {
-            self.check_cancel_at(at)?;
-            blocks.read(&found, &mut read)?;
-            head.into_iter().for_each(|piece| read.push(piece));
-            let mut points = read.finish();
+    fn assemble_series(
+        &self,
+        collector: SampleCollector,
+        range: TimeRange,
+    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
+        let SampleCollector { series, mut blocks, .. } = collector;
+        let mut result = Vec::with_capacity(series.len());
+        for (index, CollectedSeries { labels, pending_runs, mut decoded, head }) in
+            series.into_iter().enumerate()
+        {
+            self.check_cancel_at(index)?;
+            blocks.read(&pending_runs, &mut decoded)?;
+            head.into_iter().for_each(|batch| decoded.push(batch));
+            let mut points = decoded.finish();
             if !points.histograms.is_empty() {
                 set_reset_hints(&mut points);
                 drop_before(&mut points, range.from_ms);
             }
             if !points.is_empty() {
-                all.push((labels, points));
+                result.push((labels, points));
             }
         }
-        Ok(all)
+        Ok(result)
     }
 
     /// Collects the samples in a shard's head, and appends the shard's generations to `generations` under the
@@ -275,25 +299,25 @@ impl Reader {
         &self,
         handle: &ShardHandle,
         matchers: &[Matcher],
-        range: Range,
+        range: TimeRange,
         generations: &mut Vec<(i64, ManifestEntry)>,
-        gathered: &mut Gathered,
-    ) -> Result<Deletes, Error> {
-        let shard = self.read(handle)?;
-        self.add_generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0, generations)?;
-        let deletes = self.deletes(&shard, range);
-        let windows: SmallVec<[_; 4]> = self.windows(&shard.windows, range).collect();
+        collector: &mut SampleCollector,
+    ) -> Result<TombstoneMatcher, Error> {
+        let shard = self.lock_shard(handle)?;
+        self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
+        let deletes = self.tombstone_matcher(&shard, range);
+        let windows: SmallVec<[_; 4]> = self.overlapping_windows(&shard.windows, range).collect();
         if windows.is_empty() {
             return Ok(deletes);
         }
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
-        let mut files = ReadAhead::default();
+        let mut file_reader = ScratchFileReader::default();
         // Series IDs and the memtables of a window are both in WAL order.
         for id in shard.registry.select(tenant, matchers) {
-            let series = shard.registry.get(id).filter(|series| series.parts() > 0);
+            let series = shard.registry.get(id).filter(|series| series.memtable_count() > 0);
             let Some(series) = series else { continue };
             let labels = LazyCell::new(|| shard.registry.labels(series));
-            if gathered.last.is_some() && !gathered.wants(&labels) {
+            if collector.last.is_some() && !collector.is_within_limit(&labels) {
                 continue;
             }
             for (window_ms, window) in &windows {
@@ -301,14 +325,14 @@ impl Reader {
                     window.memtables().filter_map(|memtable| memtable.tables.metrics.columns.get(&id))
                 {
                     if column.is_spilled() {
-                        self.patience.need_files()?;
+                        self.io_policy.begin_file_read()?;
                     }
                     // Counter reset hints also need the histograms before the range.
                     let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
-                    let points = column.points(&mut files, *window_ms, from_ms, range.until_ms)?;
+                    let points = column.points(&mut file_reader, *window_ms, from_ms, range.until_ms)?;
                     if !points.is_empty() {
                         let counted = range.count(&points.t_ms);
-                        gathered.series(series.fingerprint, counted, &labels)?.head.push(points);
+                        collector.charge_series(series.fingerprint, counted, &labels)?.head.push(points);
                     }
                 }
             }
@@ -321,58 +345,72 @@ impl Reader {
     fn select_disk(
         &self,
         shard: ShardId,
-        of: (i64, ManifestEntry),
-        mut deletes: Option<&mut Deletes>,
+        generation: (i64, ManifestEntry),
+        mut deletes: Option<&mut TombstoneMatcher>,
         matchers: &[Matcher],
-        range: Range,
-        gathered: &mut Gathered,
+        range: TimeRange,
+        collector: &mut SampleCollector,
     ) -> Result<bool, Error> {
-        let disk = self.disk(of, shard);
-        let rows = match disk.rows(matchers, |fingerprint| gathered.labels(fingerprint))? {
-            Chosen::Rows(rows) => rows,
-            Chosen::Many(places) => {
-                gathered.blocks.turn_to_another_generation();
-                let mut at = 0;
-                disk.series(&places, &mut |_, found| {
-                    self.check_cancel_at(at)?;
-                    at += 1;
-                    if gathered.last.is_some() && !gathered.wants(&found.labels()?) {
+        let reader = self.generation_reader(generation, shard);
+        let rows = match reader.select_rows(matchers, |fingerprint| collector.labels(fingerprint))? {
+            SelectedSeries::Rows(rows) => rows,
+            SelectedSeries::Positions(positions) => {
+                collector.blocks.start_generation();
+                let mut index = 0;
+                reader.scan_series(&positions, &mut |_, series| {
+                    self.check_cancel_at(index)?;
+                    index += 1;
+                    if collector.last.is_some() && !collector.is_within_limit(&series.labels()?) {
                         return Ok(());
                     }
-                    let Some(piece) =
-                        gathered.blocks.find(&disk, found.place, range.from_ms, range.until_ms)?
+                    let Some(run) =
+                        collector.blocks.find_run(&reader, series.location, range.from_ms, range.until_ms)?
                     else {
                         // Blocks without samples in the range still count toward the memory limit.
-                        return gathered.bound();
+                        return collector.enforce_memory_limit();
                     };
-                    let row = found.row_with(&mut |fingerprint| gathered.labels(fingerprint))?;
-                    gathered.take(&row, piece, deletes.as_deref_mut(), of.1.deleted, range)?;
-                    gathered.bound()
+                    let row = series.to_row_cached(&mut |fingerprint| collector.labels(fingerprint))?;
+                    collector.add_surviving_runs(
+                        &row,
+                        run,
+                        deletes.as_deref_mut(),
+                        generation.1.deletes_applied_through,
+                        range,
+                    )?;
+                    collector.enforce_memory_limit()
                 })?;
                 return Ok(true);
             }
         };
-        gathered.blocks.turn_to_another_generation();
-        for (at, row) in rows.iter().enumerate() {
-            self.check_cancel_at(at)?;
-            if !gathered.wants(&row.labels) {
+        collector.blocks.start_generation();
+        for (index, row) in rows.iter().enumerate() {
+            self.check_cancel_at(index)?;
+            if !collector.is_within_limit(&row.labels) {
                 continue;
             }
-            if let Some(piece) = gathered.blocks.find(&disk, row.place, range.from_ms, range.until_ms)? {
-                gathered.take(row, piece, deletes.as_deref_mut(), of.1.deleted, range)?;
+            if let Some(run) =
+                collector.blocks.find_run(&reader, row.location, range.from_ms, range.until_ms)?
+            {
+                collector.add_surviving_runs(
+                    row,
+                    run,
+                    deletes.as_deref_mut(),
+                    generation.1.deletes_applied_through,
+                    range,
+                )?;
             }
-            gathered.bound()?;
+            collector.enforce_memory_limit()?;
         }
         Ok(!rows.is_empty())
     }
 
     /// On every 32nd iteration, calls the pause hook and checks for cancellation. The caller must not hold a
     /// lock.
-    fn check_cancel_at(&self, at: usize) -> Result<(), Error> {
-        if !at.is_multiple_of(32) {
+    fn check_cancel_at(&self, index: usize) -> Result<(), Error> {
+        if !index.is_multiple_of(32) {
             return Ok(());
         }
-        (self.between)();
+        (self.pause_hook)();
         self.check_cancel()
     }
 
@@ -389,40 +427,40 @@ impl Reader {
         end_ms: i64,
         limit: u64,
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
-        let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
-        let mut found: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
+        let mut by_labels: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
         for handle in self.handles.iter() {
-            for matchers in alternatives(matchers) {
+            for matchers in selectors_or_all(matchers) {
                 self.check_cancel()?;
-                self.handle_exemplars(handle, matchers, range, &mut found)?;
+                self.collect_shard_exemplars(handle, matchers, range, &mut by_labels)?;
             }
         }
-        for exemplars in found.values_mut() {
+        for exemplars in by_labels.values_mut() {
             exemplars.retain(|exemplar| (range.from_ms..=range.until_ms).contains(&exemplar.t_ms));
             sort_exemplars(exemplars);
         }
-        let found = found.into_iter().filter(|(_, exemplars)| !exemplars.is_empty());
-        Ok(found.take(bound(limit)).collect())
+        let by_labels = by_labels.into_iter().filter(|(_, exemplars)| !exemplars.is_empty());
+        Ok(by_labels.take(limit_to_usize(limit)).collect())
     }
 
-    fn handle_exemplars(
+    fn collect_shard_exemplars(
         &self,
         handle: &ShardHandle,
         matchers: &[Matcher],
-        range: Range,
-        found: &mut BTreeMap<Labels, Vec<Exemplar>>,
+        range: TimeRange,
+        by_labels: &mut BTreeMap<Labels, Vec<Exemplar>>,
     ) -> Result<(), Error> {
         let (generations, mut deletes) = {
-            let shard = self.read(handle)?;
+            let shard = self.lock_shard(handle)?;
             if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
                 for id in shard.registry.select(tenant, matchers) {
                     let Some(series) = shard.registry.get(id) else { continue };
-                    for (_, window) in self.windows(&shard.windows, range) {
+                    for (_, window) in self.overlapping_windows(&shard.windows, range) {
                         let columns = window
                             .memtables()
                             .filter_map(|memtable| memtable.tables.metrics.columns.get(&id));
                         for column in columns.filter(|column| !column.exemplars().is_empty()) {
-                            found
+                            by_labels
                                 .entry(shard.registry.labels(series))
                                 .or_default()
                                 .extend(column.exemplars().iter().cloned());
@@ -430,23 +468,27 @@ impl Reader {
                     }
                 }
             }
-            (self.generations(&shard, range, |_| true)?, self.deletes(&shard, range))
+            (self.generations(&shard, range, |_| true)?, self.tombstone_matcher(&shard, range))
         };
-        for of in generations {
-            let is_hidden = self.hide(&deletes, &of);
-            let disk = self.disk(of, handle.id);
-            let ids = disk.select(matchers)?;
+        for generation in generations {
+            let has_tombstones = self.has_tombstones(&deletes, &generation);
+            let reader = self.generation_reader(generation, handle.id);
+            let ids = reader.select(matchers)?;
             let mut by_id = BTreeMap::new();
-            disk.exemplars(&ids, &mut |id, exemplars| drop(by_id.insert(id, exemplars)))?;
+            reader.scan_exemplars(&ids, &mut |id, exemplars| drop(by_id.insert(id, exemplars)))?;
             let ids = by_id.keys().copied().collect();
-            disk.series(&ids, &mut |id, series| {
+            reader.scan_series(&ids, &mut |id, series| {
                 let labels = series.labels()?;
                 let mut exemplars = by_id.remove(&id).unwrap_or_default();
-                if is_hidden {
-                    let hidden = deletes.ranges(labels.fingerprint(), &labels, of.1.deleted);
-                    exemplars.retain(|exemplar| !hidden.contains(exemplar.t_ms));
+                if has_tombstones {
+                    let deleted_ranges = deletes.deleted_ranges(
+                        labels.fingerprint(),
+                        &labels,
+                        generation.1.deletes_applied_through,
+                    );
+                    exemplars.retain(|exemplar| !deleted_ranges.contains(exemplar.t_ms));
                 }
-                found.entry(labels).or_default().extend(exemplars);
+                by_labels.entry(labels).or_default().extend(exemplars);
                 Ok(())
             })?;
         }
@@ -455,12 +497,12 @@ impl Reader {
 }
 
 /// Returns the selectors, or a single selector that matches all series if there are none.
-pub(super) fn alternatives(matchers: &[Vec<Matcher>]) -> impl Iterator<Item = &[Matcher]> {
+pub(super) fn selectors_or_all(matchers: &[Vec<Matcher>]) -> impl Iterator<Item = &[Matcher]> {
     const ALL: &[Matcher] = &[];
     matchers.iter().map(Vec::as_slice).chain(matchers.is_empty().then_some(ALL))
 }
 
 /// Converts a limit, in which 0 means unlimited, to an item count.
-pub(super) fn bound(limit: u64) -> usize {
+pub(super) fn limit_to_usize(limit: u64) -> usize {
     if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) }
 }

@@ -2,20 +2,20 @@
 
 use foldhash::HashSet;
 use roaring::{MultiOps, RoaringBitmap};
-use tricord_fragment::Estimate;
+use tricord_fragment::CostEstimate;
 use tricord_model::{Labels, Matcher};
 
-use super::disk::Chosen;
-use super::ordered::{Ordered, Places};
-use super::postings::Postings;
-use super::samples::{alternatives, bound};
+use super::disk::SelectedSeries;
+use super::ordered::{GenerationCursor, SortedSeriesMerge};
+use super::postings::HeadPostings;
+use super::samples::{limit_to_usize, selectors_or_all};
 use crate::Error;
-use crate::reader::{FEW, Range, Reader};
+use crate::reader::{DIRECT_SCAN_MAX_SERIES, StoreReader, TimeRange};
 use crate::shard::Shard;
 use crate::signal::Signal;
 use crate::window::disk::GenerationReader;
 
-impl Reader {
+impl StoreReader {
     /// Returns the sorted label sets of the series that match any selector and have data in a window that
     /// overlaps the range. An empty `matchers` selects all series. The result ends at `until` and has at most
     /// `limit` entries; 0 means unlimited.
@@ -29,56 +29,59 @@ impl Reader {
         limit: u64,
         until: Option<&Labels>,
     ) -> Result<Vec<Labels>, Error> {
-        let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
-        let (mut loose, mut on_disk) = (Vec::new(), Vec::new());
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
+        let (mut in_memory, mut on_disk) = (Vec::new(), Vec::new());
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let (generations, mut deletes) = {
-                let shard = self.read(handle)?;
-                let series = self.in_head(&shard, matchers, range).into_iter();
-                loose.extend(series.filter_map(|id| Some(shard.registry.labels(shard.registry.get(id)?))));
+                let shard = self.lock_shard(handle)?;
+                let series = self.head_series_ids(&shard, matchers, range).into_iter();
+                in_memory
+                    .extend(series.filter_map(|id| Some(shard.registry.labels(shard.registry.get(id)?))));
                 (
-                    self.generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0)?,
-                    self.deletes(&shard, range),
+                    self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?,
+                    self.tombstone_matcher(&shard, range),
                 )
             };
-            keep_first(&mut loose, bound(limit).saturating_mul(2), bound(limit));
+            sort_and_truncate(&mut in_memory, limit_to_usize(limit).saturating_mul(2), limit_to_usize(limit));
             let mut seen = HashSet::default();
-            for of in generations {
+            for generation in generations {
                 self.check_cancel()?;
-                let disk = self.disk(of, handle.id);
-                if !self.hide(&deletes, &of) && few(&disk, matchers, &mut seen, &mut loose)? {
+                let reader = self.generation_reader(generation, handle.id);
+                if !self.has_tombstones(&deletes, &generation)
+                    && add_small_selection(&reader, matchers, &mut seen, &mut in_memory)?
+                {
                     continue;
                 }
-                let places = self.places(&disk, &of, matchers, &mut deletes)?;
-                on_disk.extend(Places::new(disk, places, &mut |labels| {
-                    loose.push(labels);
-                    if loose.len() > bound(limit).saturating_mul(2) {
+                let positions = self.selected_positions(&reader, &generation, matchers, &mut deletes)?;
+                on_disk.extend(GenerationCursor::new(reader, positions, &mut |labels| {
+                    in_memory.push(labels);
+                    if in_memory.len() > limit_to_usize(limit).saturating_mul(2) {
                         self.check_cancel()?;
-                        keep_first(&mut loose, 0, bound(limit));
+                        sort_and_truncate(&mut in_memory, 0, limit_to_usize(limit));
                     }
                     Ok(())
                 })?);
             }
         }
-        keep_first(&mut loose, 0, bound(limit));
+        sort_and_truncate(&mut in_memory, 0, limit_to_usize(limit));
         if on_disk.is_empty() {
-            loose.truncate(loose.partition_point(|labels| until.is_none_or(|until| labels <= until)));
-            return Ok(loose);
+            in_memory.truncate(in_memory.partition_point(|labels| until.is_none_or(|until| labels <= until)));
+            return Ok(in_memory);
         }
-        let mut ordered = Ordered::new(loose, on_disk)?;
-        let mut found = Vec::new();
-        while found.len() < bound(limit) {
-            let Some(labels) = ordered.next()? else { break };
+        let mut merge = SortedSeriesMerge::new(in_memory, on_disk)?;
+        let mut result = Vec::new();
+        while result.len() < limit_to_usize(limit) {
+            let Some(labels) = merge.next()? else { break };
             if until.is_some_and(|until| labels > *until) {
                 break;
             }
-            found.push(labels);
-            if found.len().is_multiple_of(1024) {
+            result.push(labels);
+            if result.len().is_multiple_of(1024) {
                 self.check_cancel()?;
             }
         }
-        Ok(found)
+        Ok(result)
     }
 
     /// Estimates from the index how many series and samples a query would read. Assumes that all series in a
@@ -86,8 +89,13 @@ impl Reader {
     ///
     /// # Errors
     /// Same as [`StoreReader::series`].
-    pub fn estimate(&self, matchers: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Estimate, Error> {
-        let Some(range) = self.range(start_ms, end_ms) else { return Ok(Estimate::default()) };
+    pub fn estimate(
+        &self,
+        matchers: &[Vec<Matcher>],
+        start_ms: i64,
+        end_ms: i64,
+    ) -> Result<CostEstimate, Error> {
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(CostEstimate::default()) };
         let window_ms = self.core.config.window_ms.max(1);
         let overlap = |start_ms: i64, span_ms: i64| {
             let from = range.from_ms.max(start_ms);
@@ -97,10 +105,10 @@ impl Reader {
         let (mut series, mut samples) = (0, 0.0);
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            let (mut most, generations) = {
-                let shard = self.read(handle)?;
-                let ids = self.in_head(&shard, matchers, range);
-                for (start_ms, window) in self.windows(&shard.windows, range) {
+            let (mut max_series, generations) = {
+                let shard = self.lock_shard(handle)?;
+                let ids = self.head_series_ids(&shard, matchers, range);
+                for (start_ms, window) in self.overlapping_windows(&shard.windows, range) {
                     for memtable in
                         window.memtables().filter(|memtable| !memtable.tables.metrics.columns.is_empty())
                     {
@@ -112,81 +120,84 @@ impl Reader {
                             * overlap(start_ms, window_ms);
                     }
                 }
-                (ids.len(), self.generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0)?)
+                (ids.len(), self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?)
             };
-            for of in generations {
-                let disk = self.disk(of, handle.id);
+            for generation in generations {
+                let reader = self.generation_reader(generation, handle.id);
                 let mut ids = RoaringBitmap::new();
-                for matchers in alternatives(matchers) {
-                    ids |= disk.select(matchers)?;
+                for matchers in selectors_or_all(matchers) {
+                    ids |= reader.select(matchers)?;
                 }
-                let all = f64::from(disk.series_count()?.max(1));
-                samples += of.1.records[Signal::Metrics] as f64 / all
+                let series_count = f64::from(reader.series_count()?.max(1));
+                samples += generation.1.records[Signal::Metrics] as f64 / series_count
                     * ids.len() as f64
-                    * overlap(of.0, self.span_ms(&of.1));
+                    * overlap(generation.0, self.span_ms(&generation.1));
                 // Take the maximum instead of the sum, because the windows mostly contain the same series.
-                most = most.max(ids.len());
+                max_series = max_series.max(ids.len());
             }
-            series += most;
+            series += max_series;
         }
-        Ok(Estimate { series, samples: samples.round() as u64 })
+        Ok(CostEstimate { series, samples: samples.round() as u64 })
     }
 
     /// Returns the matching series in the head that have data in a window that overlaps the range.
-    fn in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range) -> RoaringBitmap {
-        let matched = self.matched_in_head(shard, matchers, range);
-        matched.map(|(_, ids, has)| ids.into_iter().filter(|id| has(*id)).collect()).unwrap_or_default()
+    fn head_series_ids(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: TimeRange) -> RoaringBitmap {
+        let matched = self.match_head_series(shard, matchers, range);
+        matched
+            .map(|(_, ids, is_in_range)| ids.into_iter().filter(|id| is_in_range(*id)).collect())
+            .unwrap_or_default()
     }
 
     /// Returns the tenant's postings, the IDs of the matching series in the head, and a predicate for whether
     /// a series has data in a window that overlaps the range. Returns `None` if no series can qualify.
-    pub(super) fn matched_in_head<'s>(
+    pub(super) fn match_head_series<'s>(
         &self,
         shard: &'s Shard,
         matchers: &[Vec<Matcher>],
-        range: Range,
-    ) -> Option<(&'s Postings, RoaringBitmap, impl Fn(u32) -> bool + use<'s>)> {
-        let memtables = self.windows(&shard.windows, range).flat_map(|(_, window)| window.memtables());
+        range: TimeRange,
+    ) -> Option<(&'s HeadPostings, RoaringBitmap, impl Fn(u32) -> bool + use<'s>)> {
+        let memtables =
+            self.overlapping_windows(&shard.windows, range).flat_map(|(_, window)| window.memtables());
         let columns: Vec<_> = memtables.map(|memtable| &memtable.tables.metrics.columns).collect();
         if columns.is_empty() {
             return None;
         }
         let tenant = shard.registry.find_tenant(&self.tenant)?;
-        let ids = alternatives(matchers).map(|matchers| shard.registry.select(tenant, matchers)).union();
-        let has = move |id: u32| columns.iter().any(|columns| columns.contains_key(&id));
-        (!ids.is_empty()).then_some((shard.registry.postings(tenant)?, ids, has))
+        let ids = selectors_or_all(matchers).map(|matchers| shard.registry.select(tenant, matchers)).union();
+        let is_in_range = move |id: u32| columns.iter().any(|columns| columns.contains_key(&id));
+        (!ids.is_empty()).then_some((shard.registry.postings(tenant)?, ids, is_in_range))
     }
 }
 
 /// Adds the matching series of a generation to `result` if there are few of them, and returns whether it did.
 /// The labels of a small selection are cached across queries and cheap to sort. `seen` holds the fingerprints
 /// that were already added.
-fn few(
-    disk: &GenerationReader<'_>,
+fn add_small_selection(
+    reader: &GenerationReader<'_>,
     matchers: &[Vec<Matcher>],
     seen: &mut HashSet<u128>,
-    found: &mut Vec<Labels>,
+    result: &mut Vec<Labels>,
 ) -> Result<bool, Error> {
-    let mut places = 0;
+    let mut match_count = 0;
     for matchers in matchers {
-        places += disk.places(matchers)?.len();
+        match_count += reader.select_cached(matchers)?.len();
     }
-    if matchers.is_empty() || places > FEW {
+    if matchers.is_empty() || match_count > DIRECT_SCAN_MAX_SERIES {
         return Ok(false);
     }
     for matchers in matchers {
-        let Chosen::Rows(rows) = disk.rows(matchers, |_| None)? else { return Ok(false) };
-        found.extend(rows.iter().filter(|row| seen.insert(row.fingerprint)).map(|row| row.labels.clone()));
+        let SelectedSeries::Rows(rows) = reader.select_rows(matchers, |_| None)? else { return Ok(false) };
+        result.extend(rows.iter().filter(|row| seen.insert(row.fingerprint)).map(|row| row.labels.clone()));
     }
     Ok(true)
 }
 
 /// Sorts and deduplicates the list and truncates it to `limit`, if it is longer than `threshold`.
-fn keep_first(all: &mut Vec<Labels>, more_than: usize, first: usize) {
-    if all.len() > more_than {
+fn sort_and_truncate(label_sets: &mut Vec<Labels>, threshold: usize, limit: usize) {
+    if label_sets.len() > threshold {
         // The stable sort takes advantage of the sorted runs in the list.
-        all.sort();
-        all.dedup();
-        all.truncate(first);
+        label_sets.sort();
+        label_sets.dedup();
+        label_sets.truncate(limit);
     }
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::chunks::RowBytes;
-use super::packed::place_of;
+use super::packed::index_of_id;
 use crate::Error;
 
 /// Size of the write buffer, and maximum size of a readahead.
@@ -22,57 +22,57 @@ pub(super) const CHECKSUM_BYTES: usize = size_of::<u32>();
 
 /// A scratch file and the location of each series in it.
 #[derive(Clone)]
-pub(super) struct Spilled {
-    scratch: Arc<Scratch>,
+pub(super) struct SpillIndex {
+    scratch: Arc<ScratchFile>,
     /// Series IDs in ascending order, each with the end offset of its row.
     series: Box<[(u32, u32)]>,
 }
 
-struct Scratch {
+struct ScratchFile {
     file: File,
     len: usize,
     /// The first read error.
-    damage: OnceLock<Error>,
+    corruption: OnceLock<Error>,
 }
 
 /// The location of one series in a scratch file.
 #[derive(Clone, Copy)]
-pub(super) struct Part<'a> {
-    scratch: &'a Scratch,
+pub(super) struct SpilledRow<'a> {
+    scratch: &'a ScratchFile,
     id: u32,
-    begin: u32,
+    start: u32,
     end: u32,
 }
 
-impl Spilled {
+impl SpillIndex {
     /// Writes a new scratch file in `dir`. `rows` must be sorted by series ID. Each item has the series' row
     /// in the previous file, if it is still valid, and a function that appends the new bytes.
     pub(super) fn write<'a>(
         dir: &Path,
-        rows: impl ExactSizeIterator<Item = (u32, Option<Part<'a>>, impl FnOnce(&mut RowBytes))>,
+        rows: impl ExactSizeIterator<Item = (u32, Option<SpilledRow<'a>>, impl FnOnce(&mut RowBytes))>,
     ) -> Result<Self, Error> {
-        let failed = |error: io::Error| Error::io("write a scratch file in", dir, &error);
-        let file = tempfile::tempfile_in(dir).map_err(failed)?;
+        let io_error = |error: io::Error| Error::io("write a scratch file in", dir, &error);
+        let file = tempfile::tempfile_in(dir).map_err(io_error)?;
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, &file);
         let (mut series, mut end) = (Vec::with_capacity(rows.len()), 0);
-        let (mut former, mut bytes) = (ReadAhead::default(), RowBytes::new());
-        for (id, part, append) in rows {
+        let (mut previous_file, mut bytes) = (ScratchFileReader::default(), RowBytes::new());
+        for (id, spilled_row, append) in rows {
             bytes.clear();
-            if let Some(part) = part {
-                bytes.extend_from_slice(former.read(part)?);
+            if let Some(spilled_row) = spilled_row {
+                bytes.extend_from_slice(previous_file.read(spilled_row)?);
             }
             append(&mut bytes);
             if !bytes.is_empty() {
                 bytes.extend_from_slice(&checksum(id, &bytes));
-                out.write_all(&bytes).map_err(failed)?;
+                out.write_all(&bytes).map_err(io_error)?;
             }
             end += bytes.len();
-            series.push((id, u32::try_from(end).map_err(|_| failed(io::ErrorKind::FileTooLarge.into()))?));
+            series.push((id, u32::try_from(end).map_err(|_| io_error(io::ErrorKind::FileTooLarge.into()))?));
         }
-        out.flush().map_err(failed)?;
+        out.flush().map_err(io_error)?;
         drop(out);
         Ok(Self {
-            scratch: Arc::new(Scratch { file, len: end, damage: OnceLock::new() }),
+            scratch: Arc::new(ScratchFile { file, len: end, corruption: OnceLock::new() }),
             series: series.into(),
         })
     }
@@ -89,23 +89,24 @@ impl Spilled {
     }
 
     /// Returns the first error that occurred while reading the file.
-    pub(super) fn damage(&self) -> Option<&Error> {
-        self.scratch.damage.get()
+    pub(super) fn corruption(&self) -> Option<&Error> {
+        self.scratch.corruption.get()
     }
 
     /// Returns the row of a series, or `None` if it is missing or empty.
-    pub(super) fn part(&self, id: u32) -> Option<Part<'_>> {
-        let place = place_of(&self.series, id)?;
-        let begin = place.checked_sub(1).map_or(0, |before| self.series[before].1);
-        let end = self.series[place].1;
-        (begin < end).then_some(Part { scratch: &self.scratch, id, begin, end })
+    pub(super) fn row(&self, id: u32) -> Option<SpilledRow<'_>> {
+        let index = index_of_id(&self.series, id)?;
+        let start = index.checked_sub(1).map_or(0, |previous| self.series[previous].1);
+        let end = self.series[index].1;
+        (start < end).then_some(SpilledRow { scratch: &self.scratch, id, start, end })
     }
 }
 
-impl Scratch {
-    fn damaged(&self, why: &str) -> Error {
-        let text = format!("a scratch file with recent samples {why}: restart to read them from the log");
-        self.damage.get_or_init(|| Error::corrupt(text)).clone()
+impl ScratchFile {
+    fn record_corruption(&self, reason: &str) -> Error {
+        let message =
+            format!("scratch file with recent samples {reason}; restart to replay the samples from the WAL");
+        self.corruption.get_or_init(|| Error::corrupt(message)).clone()
     }
 }
 
@@ -116,31 +117,38 @@ fn checksum(id: u32, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 /// Reads rows from scratch files. The readahead grows while reads are sequential, as they are for the series
 /// of one metric of a target.
 #[derive(Default)]
-pub(crate) struct ReadAhead<'a> {
+pub(crate) struct ScratchFileReader<'a> {
     /// For each file, the offset and contents of the last read.
-    last: Vec<(&'a Scratch, usize, Vec<u8>)>,
+    buffers: Vec<(&'a ScratchFile, usize, Vec<u8>)>,
 }
 
-impl<'a> ReadAhead<'a> {
+impl<'a> ScratchFileReader<'a> {
     /// Returns the bytes of a row after verifying its checksum.
-    pub(super) fn read(&mut self, part: Part<'a>) -> Result<&[u8], Error> {
-        let (scratch, begin, end) = (part.scratch, part.begin as usize, part.end as usize);
-        let known = self.last.iter().position(|(of, ..)| std::ptr::eq(*of, scratch));
-        let place = known.unwrap_or_else(|| {
-            self.last.push((scratch, 0, Vec::new()));
-            self.last.len() - 1
+    pub(super) fn read(&mut self, spilled_row: SpilledRow<'a>) -> Result<&[u8], Error> {
+        let (scratch, start, end) =
+            (spilled_row.scratch, spilled_row.start as usize, spilled_row.end as usize);
+        let existing = self.buffers.iter().position(|(file, ..)| std::ptr::eq(*file, scratch));
+        let index = existing.unwrap_or_else(|| {
+            self.buffers.push((scratch, 0, Vec::new()));
+            self.buffers.len() - 1
         });
-        let (_, from, held) = &mut self.last[place];
-        let goes_on = (*from..=*from + held.len()).contains(&begin);
-        if !goes_on || end > *from + held.len() {
-            let ahead = if goes_on { (4 * held.len()).min(BUFFER_BYTES).min(scratch.len - begin) } else { 0 };
-            held.resize(ahead.max(end - begin), 0);
-            *from = begin;
-            let read = scratch.file.read_exact_at(held, begin as u64);
-            read.map_err(|error| scratch.damaged(&format!("cannot be read ({error})")))?;
+        let (_, buffer_start, buffer) = &mut self.buffers[index];
+        let is_sequential = (*buffer_start..=*buffer_start + buffer.len()).contains(&start);
+        if !is_sequential || end > *buffer_start + buffer.len() {
+            let read_ahead_bytes =
+                if is_sequential { (4 * buffer.len()).min(BUFFER_BYTES).min(scratch.len - start) } else { 0 };
+            buffer.resize(read_ahead_bytes.max(end - start), 0);
+            *buffer_start = start;
+            let read = scratch.file.read_exact_at(buffer, start as u64);
+            read.map_err(|error| scratch.record_corruption(&format!("cannot be read ({error})")))?;
         }
-        let (bytes, sum) = held[begin - *from..end - *from].split_at(end - begin - CHECKSUM_BYTES);
-        if sum == checksum(part.id, bytes) { Ok(bytes) } else { Err(scratch.damaged("fails its checksum")) }
+        let (bytes, stored_checksum) =
+            buffer[start - *buffer_start..end - *buffer_start].split_at(end - start - CHECKSUM_BYTES);
+        if stored_checksum == checksum(spilled_row.id, bytes) {
+            Ok(bytes)
+        } else {
+            Err(scratch.record_corruption("has a checksum mismatch"))
+        }
     }
 }
 
@@ -148,53 +156,56 @@ impl<'a> ReadAhead<'a> {
 mod tests {
     use super::*;
 
-    fn write(rows: &[(u32, Option<Part<'_>>, &[u8])]) -> Result<Spilled, Error> {
-        let rows = rows
-            .iter()
-            .map(|(id, part, more)| (*id, *part, |into: &mut RowBytes| into.extend_from_slice(more)));
-        Spilled::write(&std::env::temp_dir(), rows)
+    fn write(rows: &[(u32, Option<SpilledRow<'_>>, &[u8])]) -> Result<SpillIndex, Error> {
+        let rows = rows.iter().map(|(id, spilled_row, suffix)| {
+            (*id, *spilled_row, |out: &mut RowBytes| out.extend_from_slice(suffix))
+        });
+        SpillIndex::write(&std::env::temp_dir(), rows)
     }
 
-    fn read(spilled: &Spilled, id: u32) -> Result<Vec<u8>, Error> {
-        spilled.part(id).map_or(Ok(Vec::new()), |part| Ok(ReadAhead::default().read(part)?.to_vec()))
+    fn read(spilled: &SpillIndex, id: u32) -> Result<Vec<u8>, Error> {
+        spilled.row(id).map_or(Ok(Vec::new()), |spilled_row| {
+            Ok(ScratchFileReader::default().read(spilled_row)?.to_vec())
+        })
     }
 
     #[test]
-    fn the_next_file_goes_on_with_the_rows_that_still_count() {
+    fn rewrite_extends_live_rows_and_drops_others() {
         let long = vec![7; 3 * BUFFER_BYTES];
         let first = write(&[(1, None, b"a"), (2, None, &long), (3, None, b""), (9, None, b"d")]).unwrap();
-        let next =
-            write(&[(1, first.part(1), b"b"), (2, None, b"c"), (4, None, b""), (9, first.part(9), b"")])
-                .unwrap();
-        let all = |spilled: &Spilled| [1, 2, 3, 4, 9].map(|id| read(spilled, id).unwrap());
+        let next = write(&[(1, first.row(1), b"b"), (2, None, b"c"), (4, None, b""), (9, first.row(9), b"")])
+            .unwrap();
+        let all = |spilled: &SpillIndex| [1, 2, 3, 4, 9].map(|id| read(spilled, id).unwrap());
         assert_eq!(all(&next), [&b"ab"[..], b"c", b"", b"", b"d"]);
         assert_eq!(all(&first), [&b"a"[..], &long, b"", b"", b"d"]);
     }
 
     #[test]
-    fn parts_are_read_in_any_order_and_from_several_files() {
-        let text = |file: u32, id: u32| format!("{file} {id} ").repeat(id as usize % 50 + 1).into_bytes();
+    fn reads_rows_in_any_order_from_several_files() {
+        let row_bytes =
+            |file: u32, id: u32| format!("{file} {id} ").repeat(id as usize % 50 + 1).into_bytes();
         let files = [0, 1].map(|file| {
-            let texts: Vec<_> = (0..3_000).map(|id| text(file, id)).collect();
-            write(&(0..).zip(&texts).map(|(id, text)| (id, None, &text[..])).collect::<Vec<_>>()).unwrap()
+            let rows: Vec<_> = (0..3_000).map(|id| row_bytes(file, id)).collect();
+            write(&(0..).zip(&rows).map(|(id, row_bytes)| (id, None, &row_bytes[..])).collect::<Vec<_>>())
+                .unwrap()
         });
-        let mut ahead = ReadAhead::default();
+        let mut reader = ScratchFileReader::default();
         for id in (0..3_000).chain((0..3_000).rev()).chain((0..3_000).step_by(7)) {
             for (file, spilled) in (0..).zip(&files) {
-                assert_eq!(ahead.read(spilled.part(id).unwrap()).unwrap(), text(file, id));
+                assert_eq!(reader.read(spilled.row(id).unwrap()).unwrap(), row_bytes(file, id));
             }
         }
     }
 
     #[test]
-    fn damage_is_an_error_and_is_not_copied() {
+    fn corruption_fails_reads_and_rewrites() {
         let spilled = write(&[(1, None, b"abc"), (2, None, b"def"), (3, None, b"ghi")]).unwrap();
         spilled.scratch.file.write_all_at(b"x", 1).unwrap();
         spilled.scratch.file.set_len(spilled.file_bytes() as u64 - 1).unwrap();
         assert_eq!(read(&spilled, 2).unwrap(), b"def");
         for id in [1, 3] {
-            assert!(read(&spilled, id).unwrap_err().is_damage());
-            assert!(write(&[(id, spilled.part(id), b"more")]).is_err_and(|error| error.is_damage()));
+            assert!(read(&spilled, id).unwrap_err().is_corruption());
+            assert!(write(&[(id, spilled.row(id), b"more")]).is_err_and(|error| error.is_corruption()));
         }
     }
 }

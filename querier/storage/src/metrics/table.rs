@@ -3,20 +3,20 @@
 use roaring::RoaringBitmap;
 use tricord_model::{Exemplar, Sample};
 
-use super::columns::Columns;
+use super::columns::MemtableColumns;
 use crate::Error;
-use crate::shard::payload::Single;
+use crate::shard::payload::SingleSample;
 
 /// The metrics part of a memtable.
 #[derive(Clone, Default)]
-pub(crate) struct Table {
+pub(crate) struct MetricsTable {
     /// Samples by series ID.
-    pub(crate) columns: Columns,
+    pub(crate) columns: MemtableColumns,
     /// Total number of samples.
     pub(crate) samples: u64,
 }
 
-impl Table {
+impl MetricsTable {
     /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
@@ -33,8 +33,8 @@ impl Table {
         samples: &[Sample],
         guess: &mut usize,
     ) -> Result<bool, Error> {
-        let (place, is_new) = self.columns.entry(id, guess)?;
-        samples.iter().for_each(|sample| self.columns.push(place, window_ms, sample));
+        let (slot, is_new) = self.columns.entry(id, guess)?;
+        samples.iter().for_each(|sample| self.columns.push(slot, window_ms, sample));
         self.samples += samples.len() as u64;
         Ok(is_new)
     }
@@ -42,9 +42,14 @@ impl Table {
     /// Appends a float without a start timestamp if the series already has a growing column. Returns whether
     /// it did.
     #[inline]
-    pub(crate) fn push_known(&mut self, window_ms: i64, single: Single, guess: &mut usize) -> bool {
-        let Some(place) = self.columns.place(single.id, guess) else { return false };
-        self.columns.push_float(place, window_ms, single.t_ms, single.value);
+    pub(crate) fn try_push_existing(
+        &mut self,
+        window_ms: i64,
+        sample: SingleSample,
+        guess: &mut usize,
+    ) -> bool {
+        let Some(slot) = self.columns.slot_of(sample.id, guess) else { return false };
+        self.columns.push_float(slot, window_ms, sample.t_ms, sample.value);
         self.samples += 1;
         true
     }
@@ -56,8 +61,8 @@ impl Table {
         exemplar: Exemplar,
         guess: &mut usize,
     ) -> Result<bool, Error> {
-        let (place, is_new) = self.columns.entry(id, guess)?;
-        self.columns.push_exemplar(place, exemplar);
+        let (slot, is_new) = self.columns.entry(id, guess)?;
+        self.columns.push_exemplar(slot, exemplar);
         Ok(is_new)
     }
 

@@ -7,44 +7,44 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use tricord_model::{Matcher, ShardId};
 
-use super::deletes::Deletes;
-use super::samples::{alternatives, bound};
+use super::deletes::TombstoneMatcher;
+use super::samples::{limit_to_usize, selectors_or_all};
 use crate::Error;
 use crate::block::postings;
-use crate::reader::{FEW, Range, Reader};
+use crate::reader::{DIRECT_SCAN_MAX_SERIES, StoreReader, TimeRange};
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
-use crate::window::cache::Kind;
+use crate::window::cache::CacheKeyKind;
 use crate::window::disk::GenerationReader;
 
 /// After scanning this many label values per selected series, reading the series themselves is cheaper.
-const VALUES_PER_SERIES: u64 = 4;
+const MAX_SCANNED_VALUES_PER_SERIES: u64 = 4;
 
 /// One generation of one shard.
-type Part = (ShardId, (i64, ManifestEntry));
+type ShardGenerationRef = (ShardId, (i64, ManifestEntry));
 
 /// Collects the result of a label names or label values query.
-struct Wanted<'a> {
+struct LabelCollector<'a> {
     /// The label whose values are collected, or `None` to collect label names.
-    only: Option<&'a str>,
+    label: Option<&'a str>,
     /// Strings that sort after this one are skipped.
     until: Option<&'a str>,
-    found: BTreeSet<String>,
+    collected: BTreeSet<String>,
 }
 
-impl Wanted<'_> {
-    fn is_behind(&self, text: &str) -> bool {
-        self.until.is_some_and(|until| text > until)
+impl LabelCollector<'_> {
+    fn is_past_end(&self, string: &str) -> bool {
+        self.until.is_some_and(|until| string > until)
     }
 
-    fn add(&mut self, text: &str) {
-        if !self.is_behind(text) && !self.found.contains(text) {
-            self.found.insert(text.to_owned());
+    fn add(&mut self, string: &str) {
+        if !self.is_past_end(string) && !self.collected.contains(string) {
+            self.collected.insert(string.to_owned());
         }
     }
 }
 
-impl Reader {
+impl StoreReader {
     /// Returns the sorted label names of the series that match any selector and have data in a window that
     /// overlaps the range. An empty `matchers` selects all series. The result ends at `until` and has at most
     /// `limit` entries; 0 means unlimited.
@@ -58,8 +58,8 @@ impl Reader {
         limit: u64,
         until: Option<&str>,
     ) -> Result<Vec<String>, Error> {
-        let wanted = Wanted { only: None, until, found: BTreeSet::new() };
-        self.texts(wanted, matchers, (start_ms, end_ms), limit)
+        let collector = LabelCollector { label: None, until, collected: BTreeSet::new() };
+        self.list_strings(collector, matchers, (start_ms, end_ms), limit)
     }
 
     /// Returns the sorted values of the label `name`. Series are selected and the result is limited as in
@@ -75,215 +75,237 @@ impl Reader {
         limit: u64,
         until: Option<&str>,
     ) -> Result<Vec<String>, Error> {
-        let wanted = Wanted { only: Some(name), until, found: BTreeSet::new() };
-        self.texts(wanted, matchers, (start_ms, end_ms), limit)
+        let collector = LabelCollector { label: Some(name), until, collected: BTreeSet::new() };
+        self.list_strings(collector, matchers, (start_ms, end_ms), limit)
     }
 
-    fn texts(
+    fn list_strings(
         &self,
-        mut wanted: Wanted<'_>,
+        mut collector: LabelCollector<'_>,
         matchers: &[Vec<Matcher>],
         (start_ms, end_ms): (i64, i64),
         limit: u64,
     ) -> Result<Vec<String>, Error> {
-        let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
         // Separate the generations in which every series is selected, because their results are cached.
-        let (mut whole, mut parts) = (Vec::with_capacity(self.handles.len()), Vec::new());
+        let (mut fully_selected, mut partly_selected) = (Vec::with_capacity(self.handles.len()), Vec::new());
         let mut generations = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let mut deletes = {
-                let shard = self.read(handle)?;
+                let shard = self.lock_shard(handle)?;
                 if !shard.windows.is_empty() {
-                    self.texts_in_head(&shard, matchers, range, &mut wanted);
+                    self.collect_from_head(&shard, matchers, range, &mut collector);
                 }
                 self.add_generations(
                     &shard,
                     range,
-                    |listed| listed.records[Signal::Metrics] > 0,
+                    |entry| entry.records[Signal::Metrics] > 0,
                     &mut generations,
                 )?;
-                self.deletes(&shard, range)
+                self.tombstone_matcher(&shard, range)
             };
-            for of in generations.drain(..) {
-                if matchers.is_empty() && !self.hide(&deletes, &of) {
-                    whole.push((handle.id, of));
+            for generation in generations.drain(..) {
+                if matchers.is_empty() && !self.has_tombstones(&deletes, &generation) {
+                    fully_selected.push((handle.id, generation));
                     continue;
                 }
-                let disk = self.disk(of, handle.id);
-                match self.places(&disk, &of, matchers, &mut deletes)? {
-                    None => whole.push((handle.id, of)),
-                    Some(places) if places.is_empty() => {}
-                    Some(places) => parts.push((disk, places)),
+                let reader = self.generation_reader(generation, handle.id);
+                match self.selected_positions(&reader, &generation, matchers, &mut deletes)? {
+                    None => fully_selected.push((handle.id, generation)),
+                    Some(positions) if positions.is_empty() => {}
+                    Some(positions) => partly_selected.push((reader, positions)),
                 }
             }
         }
-        for (disk, places) in &parts {
+        for (reader, positions) in &partly_selected {
             self.check_cancel()?;
-            texts_of(&mut wanted, disk, places)?;
+            collect_from_generation(&mut collector, reader, positions)?;
         }
-        if whole.is_empty() {
-            return Ok(wanted.found.into_iter().take(bound(limit)).collect());
+        if fully_selected.is_empty() {
+            return Ok(collector.collected.into_iter().take(limit_to_usize(limit)).collect());
         }
-        let on_disk = self.all_texts(wanted.only, &whole)?;
-        let on_disk = &on_disk[..on_disk.partition_point(|text| !wanted.is_behind(text)).min(bound(limit))];
-        if wanted.found.is_empty() {
+        let on_disk = self.cached_strings(collector.label, &fully_selected)?;
+        let on_disk = &on_disk
+            [..on_disk.partition_point(|string| !collector.is_past_end(string)).min(limit_to_usize(limit))];
+        if collector.collected.is_empty() {
             return Ok(on_disk.to_vec());
         }
-        on_disk.iter().for_each(|text| wanted.add(text));
-        Ok(wanted.found.into_iter().take(bound(limit)).collect())
+        on_disk.iter().for_each(|string| collector.add(string));
+        Ok(collector.collected.into_iter().take(limit_to_usize(limit)).collect())
     }
 
     /// Returns the positions of the series in a generation that match any selector and are not fully deleted.
     /// Returns `None` if that is every series.
-    pub(super) fn places(
+    pub(super) fn selected_positions(
         &self,
-        disk: &GenerationReader<'_>,
-        of: &(i64, ManifestEntry),
+        reader: &GenerationReader<'_>,
+        generation: &(i64, ManifestEntry),
         matchers: &[Vec<Matcher>],
-        deletes: &mut Deletes,
+        deletes: &mut TombstoneMatcher,
     ) -> Result<Option<RoaringBitmap>, Error> {
-        let gone = self.gone_of(disk, of, deletes)?;
-        if matchers.is_empty() && gone.is_empty() {
+        let deleted = self.fully_deleted_series(reader, generation, deletes)?;
+        if matchers.is_empty() && deleted.is_empty() {
             return Ok(None);
         }
-        let mut all = RoaringBitmap::new();
-        for matchers in alternatives(matchers) {
-            all |= &*disk.places(matchers)?;
+        let mut selected = RoaringBitmap::new();
+        for matchers in selectors_or_all(matchers) {
+            selected |= &*reader.select_cached(matchers)?;
         }
-        all -= gone;
-        let is_whole = all.len() == disk.places(&[])?.len();
-        Ok((!is_whole).then_some(all))
+        selected -= deleted;
+        let is_everything = selected.len() == reader.select_cached(&[])?.len();
+        Ok((!is_everything).then_some(selected))
     }
 
     /// Returns all values of `label`, or all label names, in these generations. The result for each single
     /// generation is cached too, so that only the new generation is read after a flush.
-    fn all_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Arc<Vec<String>>, Error> {
-        let mut key = self.core.cache.key(Kind::Texts);
+    fn cached_strings(
+        &self,
+        label: Option<&str>,
+        generations: &[ShardGenerationRef],
+    ) -> Result<Arc<Vec<String>>, Error> {
+        let mut key = self.core.cache.key(CacheKeyKind::Strings);
         // The empty name is a safe key for the list of names, because no label has it.
-        key.bytes(only.unwrap_or_default().as_bytes());
+        key.bytes(label.unwrap_or_default().as_bytes());
         key.bytes(self.tenant.as_str().as_bytes());
-        all.iter().for_each(|(shard, of)| _ = key.generation(*shard, of));
-        self.core.cache.texts(key.finish(), || match all {
-            [(shard, of)] => stored_texts(only, &self.disk(*of, *shard)),
-            _ => self.united_texts(only, all),
+        generations.iter().for_each(|(shard, generation)| _ = key.generation(*shard, generation));
+        self.core.cache.strings(key.finish(), || match generations {
+            [(shard, generation)] => read_all_strings(label, &self.generation_reader(*generation, *shard)),
+            _ => self.union_strings(label, generations),
         })
     }
 
-    fn united_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Vec<String>, Error> {
-        let (mut texts, mut sorted) = (Vec::new(), 0);
-        for part in all {
+    fn union_strings(
+        &self,
+        label: Option<&str>,
+        generations: &[ShardGenerationRef],
+    ) -> Result<Vec<String>, Error> {
+        let (mut strings, mut sorted_len) = (Vec::new(), 0);
+        for generation in generations {
             self.check_cancel()?;
-            for text in self.all_texts(only, std::slice::from_ref(part))?.iter() {
-                if texts[..sorted].binary_search(text).is_err() {
-                    texts.push(text.clone());
+            for string in self.cached_strings(label, std::slice::from_ref(generation))?.iter() {
+                if strings[..sorted_len].binary_search(string).is_err() {
+                    strings.push(string.clone());
                 }
             }
             // Generations mostly have the same strings. Deduplicate whenever the list has doubled, to limit
             // its size.
-            if texts.len() >= 2 * sorted {
-                texts.sort();
-                texts.dedup();
-                sorted = texts.len();
+            if strings.len() >= 2 * sorted_len {
+                strings.sort();
+                strings.dedup();
+                sorted_len = strings.len();
             }
         }
-        texts.sort();
-        texts.dedup();
-        texts.shrink_to_fit();
-        Ok(texts)
+        strings.sort();
+        strings.dedup();
+        strings.shrink_to_fit();
+        Ok(strings)
     }
 
-    fn texts_in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range, wanted: &mut Wanted<'_>) {
-        let Some((postings, ids, has)) = self.matched_in_head(shard, matchers, range) else { return };
-        // The first series of a postings list usually qualifies, so stop at the first match.
-        let is_there = |of: &RoaringBitmap| match matchers {
-            [] => of.iter().any(&has),
-            _ => !of.is_disjoint(&ids) && (of & &ids).iter().any(&has),
+    fn collect_from_head(
+        &self,
+        shard: &Shard,
+        matchers: &[Vec<Matcher>],
+        range: TimeRange,
+        collector: &mut LabelCollector<'_>,
+    ) {
+        let Some((postings, ids, is_in_range)) = self.match_head_series(shard, matchers, range) else {
+            return;
         };
-        let Some(only) = wanted.only else {
+        // The first series of a postings list usually qualifies, so stop at the first match.
+        let has_match = |series_ids: &RoaringBitmap| match matchers {
+            [] => series_ids.iter().any(&is_in_range),
+            _ => !series_ids.is_disjoint(&ids) && (series_ids & &ids).iter().any(&is_in_range),
+        };
+        let Some(label) = collector.label else {
             for name in postings.names() {
-                if !wanted.found.contains(name) && postings.values(name).any(|(_, of)| is_there(of)) {
-                    wanted.add(name);
+                if !collector.collected.contains(name)
+                    && postings.values(name).any(|(_, series_ids)| has_match(series_ids))
+                {
+                    collector.add(name);
                 }
             }
             return;
         };
-        for (value, of) in postings.values(only) {
-            if wanted.is_behind(value) {
+        for (value, series_ids) in postings.values(label) {
+            if collector.is_past_end(value) {
                 break;
             }
-            if is_there(of) {
-                wanted.add(value);
+            if has_match(series_ids) {
+                collector.add(value);
             }
         }
     }
 }
 
 /// Reads all values of `label`, or all label names, from the index of a generation, in sorted order.
-fn stored_texts(only: Option<&str>, disk: &GenerationReader<'_>) -> Result<Vec<String>, Error> {
-    let mut texts = Vec::new();
-    let mut take = |text: &str| {
-        texts.push(text.to_owned());
+fn read_all_strings(label: Option<&str>, reader: &GenerationReader<'_>) -> Result<Vec<String>, Error> {
+    let mut strings = Vec::new();
+    let mut push = |string: &str| {
+        strings.push(string.to_owned());
         Ok(true)
     };
-    match only {
-        Some(name) => disk.values(name, &mut |value, _| take(value))?,
-        None => disk.names(&mut take)?,
+    match label {
+        Some(name) => reader.scan_label_values(name, &mut |value, _| push(value))?,
+        None => reader.scan_label_names(&mut push)?,
     }
-    texts.shrink_to_fit();
-    Ok(texts)
+    strings.shrink_to_fit();
+    Ok(strings)
 }
 
 /// Collects the label names or values of the series at `positions`.
-fn texts_of(
-    wanted: &mut Wanted<'_>,
-    disk: &GenerationReader<'_>,
-    places: &RoaringBitmap,
+fn collect_from_generation(
+    collector: &mut LabelCollector<'_>,
+    reader: &GenerationReader<'_>,
+    positions: &RoaringBitmap,
 ) -> Result<(), Error> {
-    if places.len() <= FEW {
-        return texts_of_series(wanted, disk, places);
+    if positions.len() <= DIRECT_SCAN_MAX_SERIES {
+        return collect_from_series(collector, reader, positions);
     }
-    let Some(only) = wanted.only else {
-        return disk.names(&mut |name| {
-            let mut is_there = wanted.found.contains(name);
-            if !is_there {
-                disk.values(name, &mut |_, of| {
-                    is_there = postings::intersects(of, places)?;
-                    Ok(!is_there)
+    let Some(label) = collector.label else {
+        return reader.scan_label_names(&mut |name| {
+            let mut has_match = collector.collected.contains(name);
+            if !has_match {
+                reader.scan_label_values(name, &mut |_, encoded| {
+                    has_match = postings::intersects(encoded, positions)?;
+                    Ok(!has_match)
                 })?;
             }
-            if is_there {
-                wanted.add(name);
+            if has_match {
+                collector.add(name);
             }
             Ok(true)
         });
     };
-    let (mut looked_at, mut are_many) = (0, false);
-    disk.values(only, &mut |value, of| {
-        if wanted.is_behind(value) {
+    let (mut scanned, mut is_over_budget) = (0, false);
+    reader.scan_label_values(label, &mut |value, encoded| {
+        if collector.is_past_end(value) {
             return Ok(false);
         }
-        looked_at += 1;
-        are_many = looked_at > places.len().saturating_mul(VALUES_PER_SERIES);
-        if !are_many && !wanted.found.contains(value) && postings::intersects(of, places)? {
-            wanted.add(value);
+        scanned += 1;
+        is_over_budget = scanned > positions.len().saturating_mul(MAX_SCANNED_VALUES_PER_SERIES);
+        if !is_over_budget
+            && !collector.collected.contains(value)
+            && postings::intersects(encoded, positions)?
+        {
+            collector.add(value);
         }
-        Ok(!are_many)
+        Ok(!is_over_budget)
     })?;
-    if are_many { texts_of_series(wanted, disk, places) } else { Ok(()) }
+    if is_over_budget { collect_from_series(collector, reader, positions) } else { Ok(()) }
 }
 
 /// Like [`collect_from_generation`], but reads the labels of each series instead of the postings.
-fn texts_of_series(
-    wanted: &mut Wanted<'_>,
-    disk: &GenerationReader<'_>,
-    places: &RoaringBitmap,
+fn collect_from_series(
+    collector: &mut LabelCollector<'_>,
+    reader: &GenerationReader<'_>,
+    positions: &RoaringBitmap,
 ) -> Result<(), Error> {
-    disk.series(places, &mut |_, found| {
-        found.pairs(&mut |name, value| match wanted.only {
-            Some(only) if only == name => wanted.add(value),
+    reader.scan_series(positions, &mut |_, series| {
+        series.visit_labels(&mut |name, value| match collector.label {
+            Some(label) if label == name => collector.add(value),
             Some(_) => {}
-            None => wanted.add(name),
+            None => collector.add(name),
         })
     })
 }

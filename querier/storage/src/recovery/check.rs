@@ -12,29 +12,29 @@ mod windows;
 use std::path::Path;
 
 use serde::Serialize;
-use tricord_rocks::Rocks;
+use tricord_rocks::RocksDb;
 
 use super::guard;
-use super::manifest_copy::{self, ManifestCopy};
+use super::manifest_copy::{self, Ledger};
 use crate::{Error, StoreConfig, format};
 pub use log::read_entry;
-pub(crate) use windows::{StoredTenant, is_whole};
+pub(crate) use windows::{StoredTenant, is_generation_intact};
 
 /// Maximum number of findings in a report. Further findings are only counted.
 const MAX_FINDINGS: usize = 1000;
 /// Size of RocksDB's block cache during a check. It is small because every block is read only once.
-const CACHE_BYTES: usize = 16 << 20;
+const BLOCK_CACHE_BYTES: usize = 16 << 20;
 
 /// The remedy for corruption that affects the entire store.
-const RESTORE: &str = "restore the directory from a copy, or give this node a new data directory so that its shards are \
-                       copied again from other replicas";
+const RESTORE_DIRECTORY_ADVICE: &str = "restore the directory from a backup, or give this node a new data directory so that it resyncs its \
+     shards from other replicas";
 /// The remedy for corruption that affects only one window or shard.
-const REPLACE: &str =
-    "all else goes on; let another replica copy the shard here, or restore the directory from a copy";
+const RESYNC_SHARD_ADVICE: &str =
+    "other data is unaffected; resync the shard from another replica, or restore the directory from a backup";
 
 /// Corrupt or missing data that a check found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub struct CheckFinding {
     /// The affected file, or its directory if the file is unknown.
     pub place: String,
     /// Description of the problem.
@@ -53,7 +53,7 @@ pub struct Finding {
 
 /// Counts of the items that a check verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Looked {
+pub struct CheckStats {
     /// WAL segments.
     pub log_segments: u64,
     /// WAL entries.
@@ -78,18 +78,18 @@ pub struct Looked {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CheckReport {
     /// The problems found, up to a limit.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<CheckFinding>,
     /// Number of further problems that are not listed.
     pub more_findings: u64,
     /// Counts of the verified items.
-    pub looked: Looked,
+    pub looked: CheckStats,
 }
 
 /// The progress of one phase of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckProgress {
     /// The kind of item being checked, as a plural noun.
-    pub what: &'static str,
+    pub unit: &'static str,
     /// Number of items checked so far.
     pub done: u64,
     /// Total number of items.
@@ -97,10 +97,10 @@ pub struct CheckProgress {
 }
 
 /// The state of a running check.
-struct Check<'c> {
+struct StoreChecker<'c> {
     dir: &'c Path,
     window_ms: i64,
-    manifest_copy: ManifestCopy,
+    ledger: Ledger,
     report: CheckReport,
     progress: &'c dyn Fn(CheckProgress),
 }
@@ -112,77 +112,100 @@ struct Check<'c> {
 pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport, Error> {
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
-    let mut check = Check { dir, window_ms, manifest_copy: ManifestCopy::default(), report, progress };
+    let mut checker = StoreChecker { dir, window_ms, ledger: Ledger::default(), report, progress };
     let rocks = guard::directory(dir);
     if !dir.join("FORMAT").exists() && !rocks.exists() {
-        return Err(Error::Invalid(format!("there is no store in {}", dir.display())));
+        return Err(Error::Invalid(format!("no store found in {}", dir.display())));
     }
-    let has_manifest_copy = check.format()?;
-    check.manifest_copy(has_manifest_copy)?;
-    match check.open() {
+    let has_ledger = checker.check_format()?;
+    checker.check_ledger(has_ledger)?;
+    match checker.open_rocks() {
         Ok(rocks) => {
-            let bases = check.rows(&rocks)?;
-            check.log(&bases)?;
-            check.windows(&rocks, &bases)?;
+            let bases = checker.check_rows(&rocks)?;
+            checker.check_wal(&bases)?;
+            checker.check_windows(&rocks, &bases)?;
         }
-        Err(error) if error.is_damage() => {
-            check.find(&rocks.display().to_string(), error.to_string(), "all that is written out", RESTORE);
-            check.log(&Default::default())?;
+        Err(error) if error.is_corruption() => {
+            checker.report_problem(
+                &rocks.display().to_string(),
+                error.to_string(),
+                "all flushed data",
+                RESTORE_DIRECTORY_ADVICE,
+            );
+            checker.check_wal(&Default::default())?;
         }
         Err(error) => return Err(error),
     }
-    Ok(check.report)
+    Ok(checker.report)
 }
 
-impl Check<'_> {
+impl StoreChecker<'_> {
     /// Verifies the `FORMAT` file and returns whether the store must have a ledger.
-    fn format(&mut self) -> Result<bool, Error> {
-        let place = self.dir.join("FORMAT").display().to_string();
-        let advice =
-            format!("write its two lines again: format={} and window_ms={}", format::FORMAT, self.window_ms);
+    fn check_format(&mut self) -> Result<bool, Error> {
+        let path = self.dir.join("FORMAT").display().to_string();
+        let advice = format!(
+            "recreate the file with these two lines: format={} and window_ms={}",
+            format::CURRENT_FORMAT,
+            self.window_ms
+        );
         match format::read(self.dir) {
-            Ok(Some((found, window_ms))) if window_ms == self.window_ms => {
-                return Ok(found >= format::MANIFEST_COPY_SINCE);
+            Ok(Some((version, window_ms))) if window_ms == self.window_ms => {
+                return Ok(version >= format::LEDGER_SINCE);
             }
             Ok(Some((_, window_ms))) => {
-                self.find(&place, format!("it says that windows have {window_ms} ms"), "nothing", &advice);
+                self.report_problem(
+                    &path,
+                    format!("unexpected window length of {window_ms} ms"),
+                    "nothing",
+                    &advice,
+                );
             }
-            Ok(None) => self.find(&place, "it is missing".to_owned(), "nothing", &advice),
-            Err(error) if error.is_damage() => self.find(&place, error.to_string(), "nothing", &advice),
+            Ok(None) => self.report_problem(&path, "file is missing".to_owned(), "nothing", &advice),
+            Err(error) if error.is_corruption() => {
+                self.report_problem(&path, error.to_string(), "nothing", &advice)
+            }
             Err(error) => return Err(error),
         }
         Ok(true)
     }
 
-    fn manifest_copy(&mut self, must_be: bool) -> Result<(), Error> {
-        if !must_be {
+    fn check_ledger(&mut self, is_required: bool) -> Result<(), Error> {
+        if !is_required {
             return Ok(());
         }
-        let place = self.dir.join(manifest_copy::FILE).display().to_string();
-        let advice = "remove it, or leave it: it is written again when the node starts";
-        let lost = "nothing by itself; but what else is missing cannot be told";
-        match ManifestCopy::read(self.dir) {
-            Ok(Some(manifest_copy)) => self.manifest_copy = manifest_copy,
-            Ok(None) => self.find(&place, "it is missing".to_owned(), lost, advice),
-            Err(error) if error.is_damage() => self.find(&place, error.to_string(), lost, advice),
+        let path = self.dir.join(manifest_copy::LEDGER_FILE).display().to_string();
+        let advice = "remove the file or leave it; the node rewrites it at startup";
+        let lost = "nothing directly, but other missing data cannot be detected without the ledger";
+        match Ledger::read(self.dir) {
+            Ok(Some(ledger)) => self.ledger = ledger,
+            Ok(None) => self.report_problem(&path, "file is missing".to_owned(), lost, advice),
+            Err(error) if error.is_corruption() => {
+                self.report_problem(&path, error.to_string(), lost, advice)
+            }
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    fn open(&self) -> Result<Rocks, Error> {
+    fn open_rocks(&self) -> Result<RocksDb, Error> {
         let dir = guard::directory(self.dir);
         tricord_rocks::verify_logs(&dir)?;
-        let config = StoreConfig { block_cache_bytes: CACHE_BYTES, ..StoreConfig::new(self.dir) };
-        Ok(Rocks::open_read_only(&dir, &guard::options(&config, false))?)
+        let config = StoreConfig { block_cache_bytes: BLOCK_CACHE_BYTES, ..StoreConfig::new(self.dir) };
+        Ok(RocksDb::open_read_only(&dir, &guard::options(&config, false))?)
     }
 
-    fn find(&mut self, place: &str, what: String, lost: &str, advice: &str) {
-        let (place, lost, advice) = (place.to_owned(), lost.to_owned(), advice.to_owned());
-        self.add(Finding { place, what, lost, advice, ..Finding::default() });
+    fn report_problem(&mut self, path: &str, problem: String, lost: &str, advice: &str) {
+        let (path, lost, advice) = (path.to_owned(), lost.to_owned(), advice.to_owned());
+        self.add_finding(CheckFinding {
+            place: path,
+            what: problem,
+            lost,
+            advice,
+            ..CheckFinding::default()
+        });
     }
 
-    fn add(&mut self, finding: Finding) {
+    fn add_finding(&mut self, finding: CheckFinding) {
         if self.report.findings.len() < MAX_FINDINGS {
             self.report.findings.push(finding);
         } else {
@@ -190,7 +213,7 @@ impl Check<'_> {
         }
     }
 
-    fn tell(&self, what: &'static str, done: u64, total: u64) {
-        (self.progress)(CheckProgress { what, done, total });
+    fn report_progress(&self, unit: &'static str, done: u64, total: u64) {
+        (self.progress)(CheckProgress { unit, done, total });
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tricord_model::ShardId;
-use tricord_rocks::Broken;
+use tricord_rocks::CorruptSst;
 
 use super::ledger_writer::LedgerWriter;
 use super::lost_files::{LostFiles, remove_lost_manifest_entries};
@@ -16,11 +16,11 @@ use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, Generation};
+use crate::window::keys::{self, GenerationId};
 use crate::window::manifest::generations_of;
 
 /// Batch size for rewriting a key range.
-const COPIED_BYTES: usize = 8 << 20;
+const REWRITE_BATCH_BYTES: usize = 8 << 20;
 
 /// Drops missing, truncated and corrupt SST files as part of removing a shard.
 pub(super) fn drop_corrupt_files(
@@ -28,13 +28,13 @@ pub(super) fn drop_corrupt_files(
     ledger: &LedgerWriter,
     removed: ShardId,
 ) -> Result<(), Error> {
-    if core.damages.counts().found == 0 {
+    if core.corruptions.counts().detections == 0 {
         return Ok(());
     }
     let handles: Vec<_> = core.handles().into_iter().filter(|handle| handle.id != removed).collect();
-    let (mut lost, mut shared) = (core.rocks.broken(keys::INDEX)?, Vec::new());
-    lost.extend(core.rocks.broken(keys::DATA)?);
-    for file in lost.extract_if(.., |file| file.is_there && serves(file, &handles)) {
+    let (mut lost, mut shared) = (core.rocks.corrupt_files(keys::INDEX)?, Vec::new());
+    lost.extend(core.rocks.corrupt_files(keys::DATA)?);
+    for file in lost.extract_if(.., |file| file.is_present && is_in_use(file, &handles)) {
         if file.level > 0 && blocks_reads(core, &file, removed)? {
             shared.push(file);
         }
@@ -56,15 +56,15 @@ pub(super) fn drop_corrupt_files(
 }
 
 /// Whether a corrupt file blocks reads of a shard's keys, including keys written later.
-fn blocks_reads(core: &StoreCore, file: &Broken, shard: ShardId) -> Result<bool, Error> {
-    for of in core.generations.possible(&core.classes) {
-        let prefix = keys::shard(of, shard);
+fn blocks_reads(core: &StoreCore, file: &CorruptSst, shard: ShardId) -> Result<bool, Error> {
+    for generation in core.generations.possible_generations(&core.classes) {
+        let prefix = keys::shard(generation, shard);
         if !overlaps(file, &prefix) {
             continue;
         }
-        match core.rocks.scan(&file.family, &prefix, &keys::after(&prefix), &mut |_, _| Ok(true)) {
+        match core.rocks.scan(&file.family, &prefix, &keys::prefix_end(&prefix), &mut |_, _| Ok(true)) {
             Err(Error::Rocks(error)) if error.is_corruption() => {
-                if error.names_no_file() || error.to_string().contains(&file.name) {
+                if error.is_unattributed_corruption() || error.to_string().contains(&file.name) {
                     return Ok(true);
                 }
             }
@@ -78,18 +78,23 @@ fn blocks_reads(core: &StoreCore, file: &Broken, shard: ShardId) -> Result<bool,
 /// `unreadable`.
 fn rewrite_range(
     core: &StoreCore,
-    file: &Broken,
+    file: &CorruptSst,
     handles: &[Arc<ShardHandle>],
-    unreadable: &mut BTreeSet<(ShardId, Generation)>,
+    unreadable: &mut BTreeSet<(ShardId, GenerationId)>,
 ) -> Result<(), Error> {
     for handle in handles {
         let generations: Vec<_> = generations_of(&handle.state.read().manifest).collect();
-        for of in generations.into_iter().filter(|of| may_have(file, handle.id, *of)) {
-            let (prefix, listed) = (keys::shard(of, handle.id), keys::manifest_entry(of, handle.id));
-            for (from, to) in [(&listed, keys::after(&listed)), (&prefix, keys::after(&prefix))] {
-                let to = to.min([&file.last[..], &[0]].concat());
-                match copy(core, &file.family, from.max(&file.first), &to) {
-                    Err(error) if error.is_damage() => drop(unreadable.insert((handle.id, of))),
+        for generation in
+            generations.into_iter().filter(|generation| may_contain(file, handle.id, *generation))
+        {
+            let (prefix, manifest_key) =
+                (keys::shard(generation, handle.id), keys::manifest_entry(generation, handle.id));
+            for (from, to) in
+                [(&manifest_key, keys::prefix_end(&manifest_key)), (&prefix, keys::prefix_end(&prefix))]
+            {
+                let to = to.min([&file.last_key[..], &[0]].concat());
+                match rewrite_keys(core, &file.family, from.max(&file.first_key), &to) {
+                    Err(error) if error.is_corruption() => drop(unreadable.insert((handle.id, generation))),
                     other => other?,
                 }
             }
@@ -99,14 +104,14 @@ fn rewrite_range(
 }
 
 /// Writes the pairs of a range again, shadowing the old copies. They are durable after the next flush.
-fn copy(core: &StoreCore, family: &str, from: &[u8], to: &[u8]) -> Result<(), Error> {
+fn rewrite_keys(core: &StoreCore, family: &str, from: &[u8], to: &[u8]) -> Result<(), Error> {
     if from >= to {
         return Ok(());
     }
     let mut batch = core.rocks.batch();
     core.rocks.scan(family, from, to, &mut |key, value| {
         batch.put(family, key, value);
-        if batch.size_bytes() >= COPIED_BYTES {
+        if batch.size_bytes() >= REWRITE_BATCH_BYTES {
             core.rocks.write(std::mem::replace(&mut batch, core.rocks.batch()), false)?;
         }
         Ok::<_, Error>(true)
@@ -119,38 +124,38 @@ fn fence_and_drop(
     core: &StoreCore,
     ledger: &LedgerWriter,
     handles: &[Arc<ShardHandle>],
-    files: Vec<Broken>,
-    unreadable: &BTreeSet<(ShardId, Generation)>,
+    files: Vec<CorruptSst>,
+    unreadable: &BTreeSet<(ShardId, GenerationId)>,
 ) -> Result<(), Error> {
     if files.is_empty() && unreadable.is_empty() {
         return Ok(());
     }
     for handle in handles {
-        let had = |shard: ShardId, of: Generation, _: &ManifestEntry| {
-            let was_in = |file: &Broken| match &*file.family {
-                keys::INDEX => overlaps(file, &keys::shard(of, shard)),
-                _ => may_have(file, shard, of),
+        let is_lost = |shard: ShardId, generation: GenerationId, _: &ManifestEntry| {
+            let was_in = |file: &CorruptSst| match &*file.family {
+                keys::INDEX => overlaps(file, &keys::shard(generation, shard)),
+                _ => may_contain(file, shard, generation),
             };
-            unreadable.contains(&(shard, of)) || files.iter().any(was_in)
+            unreadable.contains(&(shard, generation)) || files.iter().any(was_in)
         };
-        fence_lost(core, handle.id, &mut handle.state.write().manifest, had);
+        fence_lost(core, handle.id, &mut handle.state.write().manifest, is_lost);
     }
     ledger.write()?;
     remove_lost_manifest_entries(core)?;
     drop_files(core, &files)?;
     // RocksDB keeps level 0 files until the next startup. Record them only after deleting the data that they
     // shadowed, because startup does not check for that data.
-    let kept: BTreeSet<String> =
+    let l0_files: BTreeSet<String> =
         files.into_iter().filter(|file| file.level == 0).map(|file| file.name).collect();
-    if kept.is_empty() { Ok(()) } else { LostFiles::note_let_go(&core.config, kept) }
+    if l0_files.is_empty() { Ok(()) } else { LostFiles::record_already_fenced(&core.config, l0_files) }
 }
 
-fn drop_files(core: &StoreCore, files: &[Broken]) -> Result<(), Error> {
+fn drop_files(core: &StoreCore, files: &[CorruptSst]) -> Result<(), Error> {
     for family in [keys::INDEX, keys::DATA] {
         let files: Vec<_> = files.iter().filter(|file| file.family == family).cloned().collect();
-        core.rocks.drop_broken(family, &files)?;
-        for Broken { name, .. } in files {
-            tracing::warn!(family, file = name, "a sorted file that is gone or damaged is given up");
+        core.rocks.drop_corrupt_files(family, &files)?;
+        for CorruptSst { name, .. } in files {
+            tracing::warn!(family, file = name, "dropping missing or corrupt SST file");
         }
     }
     Ok(())
@@ -161,36 +166,38 @@ pub(super) fn fence_lost(
     core: &StoreCore,
     shard: ShardId,
     manifest: &mut BTreeMap<i64, Vec<ManifestEntry>>,
-    mut is_lost: impl FnMut(ShardId, Generation, &ManifestEntry) -> bool,
+    mut is_lost: impl FnMut(ShardId, GenerationId, &ManifestEntry) -> bool,
 ) {
-    for (window_ms, of_window) in &mut *manifest {
-        let has_something = |listed: &ManifestEntry| listed.records.total() > 0;
-        let lost = |listed: &mut ManifestEntry| {
-            has_something(listed) && is_lost(shard, listed.generation(*window_ms), listed)
+    for (window_ms, entries) in &mut *manifest {
+        let has_records = |entry: &ManifestEntry| entry.records.total() > 0;
+        let should_fence = |entry: &mut ManifestEntry| {
+            has_records(entry) && is_lost(shard, entry.generation(*window_ms), entry)
         };
-        for listed in of_window.extract_if(.., lost) {
-            let span_ms = core.config.window_ms.saturating_mul(i64::from(listed.windows));
-            core.damages.lose(shard, *window_ms, listed, span_ms);
+        for entry in entries.extract_if(.., should_fence) {
+            let span_ms = core.config.window_ms.saturating_mul(i64::from(entry.window_count));
+            core.corruptions.record_loss(shard, *window_ms, entry, span_ms);
         }
     }
-    manifest.retain(|_, of_window| !of_window.is_empty());
+    manifest.retain(|_, entries| !entries.is_empty());
 }
 
 /// Returns whether any unfenced shard has a live generation that may be in the file.
-fn serves(file: &Broken, handles: &[Arc<ShardHandle>]) -> bool {
+fn is_in_use(file: &CorruptSst, handles: &[Arc<ShardHandle>]) -> bool {
     handles.iter().any(|handle| {
         let state = handle.state.read();
-        state.damage.is_none() && generations_of(&state.manifest).any(|of| may_have(file, handle.id, of))
+        state.corruption.is_none()
+            && generations_of(&state.manifest).any(|generation| may_contain(file, handle.id, generation))
     })
 }
 
 /// Returns whether the file's key range overlaps a shard's generation or its manifest entry.
-fn may_have(file: &Broken, shard: ShardId, of: Generation) -> bool {
-    let listed = keys::manifest_entry(of, shard);
-    overlaps(file, &keys::shard(of, shard)) || (file.first <= listed && listed <= file.last)
+fn may_contain(file: &CorruptSst, shard: ShardId, generation: GenerationId) -> bool {
+    let manifest_key = keys::manifest_entry(generation, shard);
+    overlaps(file, &keys::shard(generation, shard))
+        || (file.first_key <= manifest_key && manifest_key <= file.last_key)
 }
 
 /// Returns whether the file's key range overlaps a prefix.
-fn overlaps(file: &Broken, prefix: &[u8]) -> bool {
-    prefix <= file.last.as_slice() && keys::after(prefix) > file.first
+fn overlaps(file: &CorruptSst, prefix: &[u8]) -> bool {
+    prefix <= file.last_key.as_slice() && keys::prefix_end(prefix) > file.first_key
 }

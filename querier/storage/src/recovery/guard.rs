@@ -5,26 +5,26 @@
 
 use std::path::{Path, PathBuf};
 
-use tricord_rocks::{Options, Rocks};
+use tricord_rocks::{RocksDb, RocksOptions};
 
 use super::lost_files::LostFiles;
-use super::manifest_copy::ManifestCopy;
+use super::manifest_copy::Ledger;
 use crate::window::keys;
-use crate::window::manifest::Manifest;
+use crate::window::manifest::StoredManifest;
 use crate::{Error, StoreConfig};
 
 /// The directory that preserves corrupt or unlisted SST files for manual recovery.
-pub(crate) const LOST: &str = "lost";
+pub(crate) const LOST_DIR: &str = "lost";
 
 /// Returns the RocksDB options of a store.
-pub(crate) fn options(config: &StoreConfig, create: bool) -> Options {
-    Options {
+pub(crate) fn options(config: &StoreConfig, create: bool) -> RocksOptions {
+    RocksOptions {
         families: keys::FAMILIES.to_vec(),
-        small_files: &[keys::STATE],
+        small_file_families: &[keys::STATE],
         block_cache_bytes: config.block_cache_bytes,
         create,
-        tolerant: true,
-        ..Options::default()
+        tolerate_corruption: true,
+        ..RocksOptions::default()
     }
 }
 
@@ -34,24 +34,24 @@ pub(crate) fn options(config: &StoreConfig, create: bool) -> Options {
 /// # Errors
 /// [`Error::Corrupt`] or [`Error::Rocks`] if RocksDB's WAL or file list is corrupt. Nothing is changed in
 /// that case.
-pub(crate) fn open(config: &StoreConfig, manifest_copy: &ManifestCopy) -> Result<(Rocks, LostFiles), Error> {
+pub(crate) fn open(config: &StoreConfig, ledger: &Ledger) -> Result<(RocksDb, LostFiles), Error> {
     let dir = directory(&config.dir);
-    if tricord_rocks::is_new(&dir)? {
-        if !manifest_copy.shards.is_empty() {
+    if tricord_rocks::is_new_database(&dir)? {
+        if !ledger.shards.is_empty() {
             return Err(Error::corrupt(format!(
-                "{} holds no database, and there was one: restore the directory, or give this node a new data directory \
-                 so that its shards are copied again",
+                "RocksDB database in {} is missing; restore the directory, or give this node a new data \
+                 directory so that it resyncs its shards",
                 dir.display()
             )));
         }
-        return Ok((Rocks::open(&dir, &options(config, true))?, LostFiles::default()));
+        return Ok((RocksDb::open(&dir, &options(config, true))?, LostFiles::default()));
     }
     tricord_rocks::verify_logs(&dir)?;
     let lost = LostFiles::unlist(config, &dir)?;
-    if !manifest_copy.shards.is_empty() {
-        save_what_is_not_listed(config, &dir, manifest_copy)?;
+    if !ledger.shards.is_empty() {
+        quarantine_unlisted_files(config, &dir, ledger)?;
     }
-    Ok((Rocks::open(&dir, &options(config, false))?, lost))
+    Ok((RocksDb::open(&dir, &options(config, false))?, lost))
 }
 
 /// Returns the RocksDB directory of a store.
@@ -59,43 +59,42 @@ pub(crate) fn directory(store: &Path) -> PathBuf {
     store.join("rocks")
 }
 
-fn names(dir: &Path) -> Result<Vec<String>, Error> {
-    let failed = |error: std::io::Error| Error::io("list", dir, &error);
-    let entries = std::fs::read_dir(dir).map_err(failed)?;
-    entries.map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned())).collect()
+fn list_file_names(dir: &Path) -> Result<Vec<String>, Error> {
+    let io_error = |error: std::io::Error| Error::io("list", dir, &error);
+    let entries = std::fs::read_dir(dir).map_err(io_error)?;
+    entries.map(|entry| Ok(entry.map_err(io_error)?.file_name().to_string_lossy().into_owned())).collect()
 }
 
 /// If any generation is missing, moves the SST files that RocksDB does not list to [`LOST_DIR`], because they
 /// may hold the missing data.
-fn save_what_is_not_listed(
-    config: &StoreConfig,
-    dir: &Path,
-    manifest_copy: &ManifestCopy,
-) -> Result<(), Error> {
-    let rocks = Rocks::open_read_only(dir, &options(config, false))?;
-    let manifest = Manifest::read(&rocks, config.window_ms, &manifest_copy.generations())?;
-    if manifest_copy.missing(&manifest).is_empty() {
+fn quarantine_unlisted_files(config: &StoreConfig, dir: &Path, ledger: &Ledger) -> Result<(), Error> {
+    let rocks = RocksDb::open_read_only(dir, &options(config, false))?;
+    let manifest = StoredManifest::read(&rocks, config.window_ms, &ledger.generations())?;
+    if ledger.missing_generations(&manifest).is_empty() {
         return Ok(());
     }
     let listed = rocks.file_names()?;
     drop(rocks);
-    let lost = config.dir.join(LOST);
-    for name in names(dir)?.into_iter().filter(|name| name.ends_with(".sst") && !listed.contains(name)) {
-        let moved =
-            std::fs::create_dir_all(&lost).and_then(|()| std::fs::rename(dir.join(&name), lost.join(&name)));
-        moved.map_err(|error| Error::io("move away", &dir.join(&name), &error))?;
-        tracing::warn!(file = name, to = %lost.display(), "a sorted file that RocksDB does not know is kept aside");
+    let lost_dir = config.dir.join(LOST_DIR);
+    for name in
+        list_file_names(dir)?.into_iter().filter(|name| name.ends_with(".sst") && !listed.contains(name))
+    {
+        let moved = std::fs::create_dir_all(&lost_dir)
+            .and_then(|()| std::fs::rename(dir.join(&name), lost_dir.join(&name)));
+        moved.map_err(|error| Error::io("quarantine", &dir.join(&name), &error))?;
+        tracing::warn!(file = name, to = %lost_dir.display(), "quarantined SST file that is not in RocksDB's file list");
     }
     Ok(())
 }
 
 /// Hard-links a corrupt file into `lost_dir`, if the file exists. Failures are only logged.
-pub(crate) fn keep_aside(path: &Path, lost: &Path) {
+pub(crate) fn quarantine_file(path: &Path, lost_dir: &Path) {
     let Some(name) = path.file_name().filter(|_| path.exists()) else { return };
-    let kept = std::fs::create_dir_all(lost).and_then(|()| std::fs::hard_link(path, lost.join(name)));
-    if let Err(error) = kept
+    let linked =
+        std::fs::create_dir_all(lost_dir).and_then(|()| std::fs::hard_link(path, lost_dir.join(name)));
+    if let Err(error) = linked
         && error.kind() != std::io::ErrorKind::AlreadyExists
     {
-        tracing::warn!(path = %path.display(), %error, "a damaged file cannot be kept aside");
+        tracing::warn!(path = %path.display(), %error, "cannot quarantine corrupt file");
     }
 }

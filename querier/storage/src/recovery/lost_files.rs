@@ -13,41 +13,41 @@ use std::path::Path;
 
 use tricord_model::ShardId;
 use tricord_model::codec::{Reader as In, Writer as Out};
-use tricord_rocks::Broken;
+use tricord_rocks::CorruptSst;
 
 use super::check;
-use super::guard::{self, LOST};
+use super::guard::{self, LOST_DIR};
 use crate::shard::ManifestEntry;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, Generation};
+use crate::window::keys::{self, GenerationId};
 use crate::{Error, StoreConfig, durable};
 
 /// File name, relative to the store directory.
-const FILE: &str = "UNLISTED";
+const UNLISTED_FILE: &str = "UNLISTED";
 const VERSION: u8 = 1;
 
 /// Maximum amount of level 0 data that is read completely at each startup. This takes at most a second.
-const FIRST_LEVEL_BYTES: u64 = 128 << 20;
+const MAX_VERIFIED_L0_BYTES: u64 = 128 << 20;
 /// Maximum number of records that are read to verify suspect generations. This takes about 10 seconds.
-pub(crate) const MOST_READ: u64 = 500_000_000;
+pub(crate) const MAX_SCANNED_RECORDS: u64 = 500_000_000;
 
 /// The first and last key of an SST file.
-type Range = (Vec<u8>, Vec<u8>);
+type KeyRange = (Vec<u8>, Vec<u8>);
 
 /// The key ranges of the level 0 files that were dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct LostFiles {
     /// Ranges of the `index` column family in which keys may be lost or may have reappeared.
-    index: Vec<Range>,
+    index: Vec<KeyRange>,
     /// The corresponding ranges of the `data` column family.
-    data: Vec<Range>,
+    data: Vec<KeyRange>,
     /// Names of files to unlist whose live data has already been fenced.
-    let_go: BTreeSet<String>,
+    already_fenced: BTreeSet<String>,
 }
 
 /// Returns whether the range may contain a key with this prefix.
-fn overlaps((first, last): &Range, prefix: &[u8]) -> bool {
-    prefix <= last.as_slice() && keys::after(prefix) > *first
+fn overlaps((first, last): &KeyRange, prefix: &[u8]) -> bool {
+    prefix <= last.as_slice() && keys::prefix_end(prefix) > *first
 }
 
 impl LostFiles {
@@ -57,40 +57,40 @@ impl LostFiles {
     /// [`Error`] if the database cannot be opened or the disk fails.
     pub(crate) fn unlist(config: &StoreConfig, database: &Path) -> Result<Self, Error> {
         let mut lost = Self::read(&config.dir)?;
-        let aside = config.dir.join("staging").join("first-level");
-        let broken = tricord_rocks::broken_in_first_level(
+        let staging_dir = config.dir.join("staging").join("first-level");
+        let broken = tricord_rocks::find_corrupt_level0_files(
             database,
             &guard::options(config, false),
             &[keys::INDEX, keys::DATA],
-            &lost.let_go,
-            FIRST_LEVEL_BYTES,
-            &aside,
+            &lost.already_fenced,
+            MAX_VERIFIED_L0_BYTES,
+            &staging_dir,
         )?;
         if broken.is_empty() {
             return Ok(lost);
         }
-        for Broken { name, family, first, last, .. } in &broken {
-            guard::keep_aside(&database.join(name), &config.dir.join(LOST));
-            if lost.let_go.contains(name) {
+        for CorruptSst { name, family, first_key: first, last_key: last, .. } in &broken {
+            guard::quarantine_file(&database.join(name), &config.dir.join(LOST_DIR));
+            if lost.already_fenced.contains(name) {
                 continue;
             }
             tracing::error!(
                 file = name,
                 family,
-                "a sorted file is gone or damaged: RocksDB is opened without it, and what is lost with it is fenced"
+                "SST file is missing or corrupt; opening RocksDB without it and fencing the lost data"
             );
             let ranges = if *family == keys::INDEX { &mut lost.index } else { &mut lost.data };
             ranges.push((first.clone(), last.clone()));
         }
         lost.write(&config.dir)?;
-        tricord_rocks::unlist(database, &broken)?;
+        tricord_rocks::remove_from_manifest(database, &broken)?;
         Ok(lost)
     }
 
     /// Records files whose live data is already fenced, so that the next startup unlists them.
-    pub(crate) fn note_let_go(config: &StoreConfig, names: BTreeSet<String>) -> Result<(), Error> {
+    pub(crate) fn record_already_fenced(config: &StoreConfig, names: BTreeSet<String>) -> Result<(), Error> {
         let mut lost = Self::read(&config.dir)?;
-        lost.let_go.extend(names);
+        lost.already_fenced.extend(names);
         lost.write(&config.dir)
     }
 
@@ -101,31 +101,33 @@ impl LostFiles {
 
     /// Returns whether a manifest entry may be outdated, because a dropped file may have deleted or
     /// overwritten it.
-    pub(crate) fn doubts(&self, listed: &[u8]) -> bool {
-        self.data.iter().any(|(first, last)| first.as_slice() <= listed && listed <= last.as_slice())
+    pub(crate) fn is_suspect(&self, manifest_key: &[u8]) -> bool {
+        self.data
+            .iter()
+            .any(|(first, last)| first.as_slice() <= manifest_key && manifest_key <= last.as_slice())
     }
 
     /// Returns whether keys of a shard's generation may be lost or may have reappeared.
-    pub(crate) fn touches(&self, shard: ShardId, of: Generation) -> bool {
-        let prefix = keys::shard(of, shard);
+    pub(crate) fn overlaps_generation(&self, shard: ShardId, generation: GenerationId) -> bool {
+        let prefix = keys::shard(generation, shard);
         self.index.iter().chain(&self.data).any(|range| overlaps(range, &prefix))
     }
 
     /// Returns whether a dropped file covers only part of the generation's keys in a column family.
-    fn cuts(&self, shard: ShardId, of: Generation) -> bool {
-        let prefix = keys::shard(of, shard);
-        let end = keys::after(&prefix);
+    fn partly_overlaps(&self, shard: ShardId, generation: GenerationId) -> bool {
+        let prefix = keys::shard(generation, shard);
+        let end = keys::prefix_end(&prefix);
         let mut ranges = self.index.iter().chain(&self.data).filter(|range| overlaps(range, &prefix));
         ranges.any(|(first, last)| *first > prefix || *last < end)
     }
 
     fn read(dir: &Path) -> Result<Self, Error> {
-        let path = dir.join(FILE);
+        let path = dir.join(UNLISTED_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Self::decode(&bytes).unwrap_or_else(|| {
-                tracing::error!(path = %path.display(), "it is damaged: all windows are looked at");
+                tracing::error!(path = %path.display(), "list of dropped SST files is corrupt; verifying all windows");
                 let all = || vec![(Vec::new(), keys::windows_end())];
-                Self { index: all(), data: all(), let_go: BTreeSet::new() }
+                Self { index: all(), data: all(), already_fenced: BTreeSet::new() }
             })),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(Error::io("read", &path, &error)),
@@ -133,7 +135,7 @@ impl LostFiles {
     }
 
     fn write(&self, dir: &Path) -> Result<(), Error> {
-        durable::replace(dir, FILE, &self.encode())
+        durable::replace(dir, UNLISTED_FILE, &self.encode())
     }
 
     /// Encodes a version byte, the CRC32C of the body, and the body.
@@ -147,8 +149,8 @@ impl LostFiles {
                 out.bytes(last);
             }
         }
-        out.u64(self.let_go.len() as u64);
-        self.let_go.iter().for_each(|name| out.bytes(name.as_bytes()));
+        out.u64(self.already_fenced.len() as u64);
+        self.already_fenced.iter().for_each(|name| out.bytes(name.as_bytes()));
         [&[VERSION][..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
@@ -166,7 +168,7 @@ impl LostFiles {
             }
         }
         for _ in 0..input.count(1).ok()? {
-            lost.let_go.insert(String::from_utf8(input.bytes().ok()?.to_vec()).ok()?);
+            lost.already_fenced.insert(String::from_utf8(input.bytes().ok()?.to_vec()).ok()?);
         }
         Some(lost)
     }
@@ -175,22 +177,24 @@ impl LostFiles {
 /// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and
 /// span wide key ranges, so most data in a lost file's range is still intact. The generation is therefore
 /// verified by reading it, if its record count fits in `budget`.
-pub(crate) fn went_along(
+pub(crate) fn is_generation_lost(
     core: &StoreCore,
     lost: &LostFiles,
     shard: ShardId,
-    (window_ms, listed): (i64, ManifestEntry),
-    room: &mut u64,
+    (window_ms, entry): (i64, ManifestEntry),
+    budget: &mut u64,
 ) -> bool {
-    let of = listed.generation(window_ms);
+    let generation = entry.generation(window_ms);
     // A deleted manifest entry can reappear for a generation that was lost earlier.
-    if !lost.touches(shard, of) && !lost.doubts(&keys::manifest_entry(of, shard)) {
+    if !lost.overlaps_generation(shard, generation)
+        && !lost.is_suspect(&keys::manifest_entry(generation, shard))
+    {
         return false;
     }
-    let left = room.checked_sub(listed.records.total());
-    let Some(left) = left.filter(|_| !lost.cuts(shard, of)) else { return true };
-    *room = left;
-    !check::is_whole(&core.rocks, core.config.window_ms, shard, (window_ms, listed))
+    let remaining = budget.checked_sub(entry.records.total());
+    let Some(remaining) = remaining.filter(|_| !lost.partly_overlaps(shard, generation)) else { return true };
+    *budget = remaining;
+    !check::is_generation_intact(&core.rocks, core.config.window_ms, shard, (window_ms, entry))
 }
 
 /// Deletes the manifest entries of fenced generations, which the ledger still lists. The next start fences
@@ -198,19 +202,19 @@ pub(crate) fn went_along(
 pub(crate) fn remove_lost_manifest_entries(core: &StoreCore) -> Result<(), Error> {
     let mut batch = core.rocks.batch();
     for handle in core.shards.all() {
-        for (window_ms, listed) in core.damages.lost_of(handle.id) {
-            batch.delete(keys::DATA, &keys::manifest_entry(listed.generation(window_ms), handle.id));
+        for (window_ms, entry) in core.corruptions.lost_generations(handle.id) {
+            batch.delete(keys::DATA, &keys::manifest_entry(entry.generation(window_ms), handle.id));
         }
     }
     if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }
 }
 
 /// Completes [`LostFiles::unlist`]. Call this after all lost data is fenced and the ledger is written.
-pub(crate) fn settle(core: &StoreCore, lost: &LostFiles) -> Result<(), Error> {
+pub(crate) fn finish_unlisting(core: &StoreCore, lost: &LostFiles) -> Result<(), Error> {
     if !lost.is_empty() {
         remove_lost_manifest_entries(core)?;
     }
-    let path = core.config.dir.join(FILE);
+    let path = core.config.dir.join(UNLISTED_FILE);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", &path, &error)),
         _ => Ok(()),
@@ -222,27 +226,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_read_as_it_was_written_and_damage_fences_everything() {
+    fn round_trips_and_corruption_makes_all_keys_suspect() {
         let dir = tempfile::tempdir().unwrap();
         let lost = LostFiles {
             index: vec![(vec![1], vec![2, 3])],
             data: vec![(vec![], vec![0]), (vec![7], vec![7])],
-            let_go: BTreeSet::from(["000012.sst".to_owned()]),
+            already_fenced: BTreeSet::from(["000012.sst".to_owned()]),
         };
         assert_eq!(LostFiles::read(dir.path()).unwrap(), LostFiles::default());
         lost.write(dir.path()).unwrap();
         assert_eq!(LostFiles::read(dir.path()).unwrap(), lost);
-        let whole = std::fs::read(dir.path().join(FILE)).unwrap();
-        let of = Generation { class: 3, window_ms: 0, number: 1 };
-        for at in 0..whole.len() {
-            let mut bytes = whole.clone();
-            bytes[at] ^= 4;
-            for bytes in [&bytes[..], &whole[..at]] {
-                std::fs::write(dir.path().join(FILE), bytes).unwrap();
-                let read = LostFiles::read(dir.path()).unwrap();
+        let original = std::fs::read(dir.path().join(UNLISTED_FILE)).unwrap();
+        let generation = GenerationId { class: 3, window_ms: 0, number: 1 };
+        for offset in 0..original.len() {
+            let mut bytes = original.clone();
+            bytes[offset] ^= 4;
+            for bytes in [&bytes[..], &original[..offset]] {
+                std::fs::write(dir.path().join(UNLISTED_FILE), bytes).unwrap();
+                let decoded = LostFiles::read(dir.path()).unwrap();
                 assert!(
-                    read.touches(ShardId(1), of) && read.doubts(&keys::manifest_entry(of, ShardId(1))),
-                    "at {at}"
+                    decoded.overlaps_generation(ShardId(1), generation)
+                        && decoded.is_suspect(&keys::manifest_entry(generation, ShardId(1))),
+                    "at byte {offset}"
                 );
             }
         }

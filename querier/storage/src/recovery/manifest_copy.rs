@@ -13,23 +13,23 @@ use std::path::Path;
 use tricord_model::codec::{Reader as In, Writer as Out};
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::block::{pack, unpack};
+use crate::block::{compress_block, decompress_block};
 use crate::shard::ManifestEntry;
-use crate::signal::Records;
-use crate::window::keys::{self, Generation};
-use crate::window::manifest::Manifest;
-use crate::{Error, Position, durable};
+use crate::signal::RecordCounts;
+use crate::window::keys::{self, GenerationId};
+use crate::window::manifest::StoredManifest;
+use crate::{Error, WalPosition, durable};
 
 /// File name, relative to the store directory.
-pub(crate) const FILE: &str = "LEDGER";
+pub(crate) const LEDGER_FILE: &str = "LEDGER";
 const MAGIC: &[u8; 8] = b"TRCLDGR\x01";
 /// Version 2 added the count of log records.
 const VERSION: u8 = 2;
-const WITHOUT_LOGS: u8 = 1;
+const VERSION_WITHOUT_LOGS: u8 = 1;
 
 /// The durable end of the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LogEnd {
+pub(crate) struct WalEnd {
     /// Number of the last segment, or 0 if there was no WAL yet.
     pub(crate) segment: u64,
     /// Lower bound for the number of durable bytes in that segment.
@@ -38,11 +38,11 @@ pub(crate) struct LogEnd {
 
 /// The minimum state that a shard must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Account {
+pub(crate) struct ShardLedger {
     /// The highest epoch that the shard has seen.
     pub(crate) epoch: Epoch,
     /// Lower bound for the WAL base in the shard's meta row.
-    pub(crate) base: Position,
+    pub(crate) base: WalPosition,
     /// The shard's WAL or its base must reach at least this entry.
     pub(crate) last: Seq,
     /// The shard's generations, each with the start of its window.
@@ -51,37 +51,40 @@ pub(crate) struct Account {
 
 /// The minimum state that a store must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ManifestCopy {
-    pub(crate) log_end: LogEnd,
-    pub(crate) shards: BTreeMap<ShardId, Account>,
+pub(crate) struct Ledger {
+    pub(crate) wal_end: WalEnd,
+    pub(crate) shards: BTreeMap<ShardId, ShardLedger>,
 }
 
-impl ManifestCopy {
+impl Ledger {
     /// Reads the ledger of a store. Returns `None` if the file does not exist.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the file is corrupt, [`Error::NewerFormat`] if a newer version wrote it, or
     /// [`Error::Io`] if the disk fails.
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>, Error> {
-        let path = dir.join(FILE);
+        let path = dir.join(LEDGER_FILE);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Error::io("read", &path, &error)),
         };
-        let damaged = |why: &str| Error::corrupt(format!("{} {why}", path.display()));
+        let corrupt = |reason: &str| Error::corrupt(format!("{} {reason}", path.display()));
         let (magic, rest) =
-            bytes.split_first_chunk::<8>().ok_or_else(|| damaged("does not begin like a manifest copy"))?;
+            bytes.split_first_chunk::<8>().ok_or_else(|| corrupt("has an invalid ledger header"))?;
         if magic[..7] == MAGIC[..7] && magic[7] > MAGIC[7] {
-            return Err(Error::NewerFormat { found: magic[7].into(), known: MAGIC[7].into() });
+            return Err(Error::NewerFormat { found: magic[7].into(), supported: MAGIC[7].into() });
         }
-        let (crc, body) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("is cut off"))?;
+        let (crc, body) = rest.split_first_chunk::<4>().ok_or_else(|| corrupt("is truncated"))?;
         if magic != MAGIC || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-            return Err(damaged("does not match its checksum"));
+            return Err(corrupt("has a checksum mismatch"));
         }
-        let (version, signals) =
-            if body.first() == Some(&WITHOUT_LOGS) { (WITHOUT_LOGS, 2) } else { (VERSION, 3) };
-        Self::decode(&unpack(version, body, "manifest copy")?, signals).map(Some)
+        let (version, signals) = if body.first() == Some(&VERSION_WITHOUT_LOGS) {
+            (VERSION_WITHOUT_LOGS, 2)
+        } else {
+            (VERSION, 3)
+        };
+        Self::decode(&decompress_block(version, body, "ledger")?, signals).map(Some)
     }
 
     /// Writes the ledger durably and atomically. After a crash, the file holds either the old or the new
@@ -90,33 +93,33 @@ impl ManifestCopy {
     /// # Errors
     /// [`Error::Io`] if the disk is full or fails.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), Error> {
-        let body = pack(VERSION, &self.encode())?;
+        let body = compress_block(VERSION, &self.encode())?;
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
-        durable::replace(dir, FILE, &bytes)
+        durable::replace(dir, LEDGER_FILE, &bytes)
     }
 
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut Out::new(&mut bytes);
-        out.u64(self.log_end.segment);
-        out.u64(self.log_end.len);
+        out.u64(self.wal_end.segment);
+        out.u64(self.wal_end.len);
         out.u64(self.shards.len() as u64);
-        for (shard, account) in &self.shards {
+        for (shard, shard_ledger) in &self.shards {
             out.u64(u64::from(shard.0));
-            out.u64(account.epoch.0);
-            out.u64(account.base.seq.0);
-            out.u64(account.base.epoch.0);
-            out.u64(account.last.0);
-            out.u64(account.manifest.len() as u64);
-            for (window_ms, listed) in &account.manifest {
-                out.bytes(&keys::generation(listed.generation(*window_ms)));
-                out.u64(listed.through.0);
-                listed.records.iter().for_each(|count| out.u64(count));
-                out.u64(u64::from(listed.windows));
-                out.u64(listed.deleted.0);
-                out.u64(u64::from(listed.is_merged));
+            out.u64(shard_ledger.epoch.0);
+            out.u64(shard_ledger.base.seq.0);
+            out.u64(shard_ledger.base.epoch.0);
+            out.u64(shard_ledger.last.0);
+            out.u64(shard_ledger.manifest.len() as u64);
+            for (window_ms, entry) in &shard_ledger.manifest {
+                out.bytes(&keys::generation(entry.generation(*window_ms)));
+                out.u64(entry.through.0);
+                entry.records.iter().for_each(|count| out.u64(count));
+                out.u64(u64::from(entry.window_count));
+                out.u64(entry.deletes_applied_through.0);
+                out.u64(u64::from(entry.is_compacted));
             }
         }
         bytes
@@ -124,54 +127,65 @@ impl ManifestCopy {
 
     fn decode(bytes: &[u8], signals: usize) -> Result<Self, Error> {
         let input = &mut In::new(bytes);
-        let log_end = LogEnd { segment: input.u64()?, len: input.u64()? };
+        let wal_end = WalEnd { segment: input.u64()?, len: input.u64()? };
         let mut shards = BTreeMap::new();
         for _ in 0..input.count(6)? {
             let shard = ShardId(input.u32()?);
             let epoch = Epoch(input.u64()?);
-            let base = Position { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
-            let mut account = Account { epoch, base, last: Seq(input.u64()?), manifest: Vec::new() };
+            let base = WalPosition { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
+            let mut shard_ledger = ShardLedger { epoch, base, last: Seq(input.u64()?), manifest: Vec::new() };
             for _ in 0..input.count(7)? {
-                let of = keys::parse_generation(input.bytes()?)
-                    .ok_or_else(|| Error::corrupt("the manifest copy names an impossible window"))?;
+                let generation = keys::parse_generation(input.bytes()?)
+                    .ok_or_else(|| Error::corrupt("ledger contains an invalid generation key"))?;
                 let through = Seq(input.u64()?);
-                let records = Records::read(input, signals)?;
+                let records = RecordCounts::read(input, signals)?;
                 let windows = u16::try_from(input.u32()?)
-                    .map_err(|_| Error::corrupt("the manifest copy names an impossible window"))?;
+                    .map_err(|_| Error::corrupt("ledger contains an invalid window count"))?;
                 let (deleted, is_merged) = (Seq(input.u64()?), input.u64()? != 0);
-                let Generation { class, number, .. } = of;
-                let listed = ManifestEntry { class, number, through, deleted, records, windows, is_merged };
-                account.manifest.push((of.window_ms, listed));
+                let GenerationId { class, number, .. } = generation;
+                let entry = ManifestEntry {
+                    class,
+                    number,
+                    through,
+                    deletes_applied_through: deleted,
+                    records,
+                    window_count: windows,
+                    is_compacted: is_merged,
+                };
+                shard_ledger.manifest.push((generation.window_ms, entry));
             }
-            shards.insert(shard, account);
+            shards.insert(shard, shard_ledger);
         }
-        Ok(Self { log_end, shards })
+        Ok(Self { wal_end, shards })
     }
 
     /// Returns the key prefixes of all listed generations, sorted.
     pub(crate) fn generations(&self) -> BTreeSet<Vec<u8>> {
-        let manifest = self.shards.values().flat_map(|account| &account.manifest);
-        manifest.map(|(window_ms, listed)| listed.generation(*window_ms)).map(keys::generation).collect()
+        let manifest = self.shards.values().flat_map(|shard_ledger| &shard_ledger.manifest);
+        manifest.map(|(window_ms, entry)| entry.generation(*window_ms)).map(keys::generation).collect()
     }
 
     /// Returns whether the ledger lists this manifest entry, ignoring how far deletes have been applied.
-    pub(crate) fn lists(&self, shard: ShardId, window_ms: i64, listed: &ManifestEntry) -> bool {
-        let mut manifest = self.shards.get(&shard).into_iter().flat_map(|account| &account.manifest);
-        manifest.any(|(start_ms, known)| {
-            *start_ms == window_ms && ManifestEntry { deleted: listed.deleted, ..*known } == *listed
+    pub(crate) fn contains(&self, shard: ShardId, window_ms: i64, entry: &ManifestEntry) -> bool {
+        let mut manifest =
+            self.shards.get(&shard).into_iter().flat_map(|shard_ledger| &shard_ledger.manifest);
+        manifest.any(|(start_ms, recorded)| {
+            *start_ms == window_ms
+                && ManifestEntry { deletes_applied_through: entry.deletes_applied_through, ..*recorded }
+                    == *entry
         })
     }
 
     /// Returns the listed generations that are neither in `stored` nor compacted into a generation in
     /// `stored`.
-    pub(crate) fn missing(&self, found: &Manifest) -> Vec<(ShardId, i64, ManifestEntry)> {
+    pub(crate) fn missing_generations(&self, stored: &StoredManifest) -> Vec<(ShardId, i64, ManifestEntry)> {
         let mut missing = Vec::new();
-        for (shard, account) in &self.shards {
-            let lacks = |(window_ms, listed): &&(i64, ManifestEntry)| {
-                !found.has(*shard, listed.generation(*window_ms))
+        for (shard, shard_ledger) in &self.shards {
+            let is_missing = |(window_ms, entry): &&(i64, ManifestEntry)| {
+                !stored.contains(*shard, entry.generation(*window_ms))
             };
-            let lost = account.manifest.iter().filter(lacks);
-            missing.extend(lost.map(|(window_ms, listed)| (*shard, *window_ms, *listed)));
+            let lost = shard_ledger.manifest.iter().filter(is_missing);
+            missing.extend(lost.map(|(window_ms, entry)| (*shard, *window_ms, *entry)));
         }
         missing
     }
@@ -181,43 +195,43 @@ impl ManifestCopy {
 mod tests {
     use super::*;
 
-    fn manifest_copy() -> ManifestCopy {
-        let listed = |number| ManifestEntry {
-            records: Records::new([100, 2, 3]),
-            windows: 12,
-            is_merged: true,
-            ..ManifestEntry::written_out(Generation { class: 1, window_ms: 0, number }, Seq(9))
+    fn example_ledger() -> Ledger {
+        let entry = |number| ManifestEntry {
+            records: RecordCounts::new([100, 2, 3]),
+            window_count: 12,
+            is_compacted: true,
+            ..ManifestEntry::from_flush(GenerationId { class: 1, window_ms: 0, number }, Seq(9))
         };
-        let base = Position { seq: Seq(8), epoch: Epoch(3) };
-        let manifest = vec![(-1_800_000, listed(1)), (0, listed(7))];
-        let account = Account { epoch: Epoch(4), base, last: Seq(11), manifest };
-        let shards = BTreeMap::from([(ShardId(0), account), (ShardId(9), Account::default())]);
-        ManifestCopy { log_end: LogEnd { segment: 3, len: 4_711 }, shards }
+        let base = WalPosition { seq: Seq(8), epoch: Epoch(3) };
+        let manifest = vec![(-1_800_000, entry(1)), (0, entry(7))];
+        let shard_ledger = ShardLedger { epoch: Epoch(4), base, last: Seq(11), manifest };
+        let shards = BTreeMap::from([(ShardId(0), shard_ledger), (ShardId(9), ShardLedger::default())]);
+        Ledger { wal_end: WalEnd { segment: 3, len: 4_711 }, shards }
     }
 
     #[test]
-    fn a_manifest_copy_is_read_as_it_was_written() {
+    fn ledger_round_trips() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(ManifestCopy::read(dir.path()).unwrap(), None);
-        for manifest_copy in [ManifestCopy::default(), manifest_copy()] {
-            manifest_copy.write(dir.path()).unwrap();
-            assert_eq!(ManifestCopy::read(dir.path()).unwrap(), Some(manifest_copy));
+        assert_eq!(Ledger::read(dir.path()).unwrap(), None);
+        for ledger in [Ledger::default(), example_ledger()] {
+            ledger.write(dir.path()).unwrap();
+            assert_eq!(Ledger::read(dir.path()).unwrap(), Some(ledger));
         }
     }
 
     #[test]
-    fn any_flip_and_any_cut_is_found() {
+    fn detects_bit_flips_and_truncation() {
         let dir = tempfile::tempdir().unwrap();
-        manifest_copy().write(dir.path()).unwrap();
-        let path = dir.path().join(FILE);
-        let whole = std::fs::read(&path).unwrap();
-        for at in 0..whole.len() {
-            let mut bytes = whole.clone();
-            bytes[at] ^= 1 << (at % 8);
+        example_ledger().write(dir.path()).unwrap();
+        let path = dir.path().join(LEDGER_FILE);
+        let original = std::fs::read(&path).unwrap();
+        for offset in 0..original.len() {
+            let mut bytes = original.clone();
+            bytes[offset] ^= 1 << (offset % 8);
             std::fs::write(&path, &bytes).unwrap();
-            assert!(ManifestCopy::read(dir.path()).is_err(), "byte {at}");
-            std::fs::write(&path, &whole[..at]).unwrap();
-            assert!(ManifestCopy::read(dir.path()).is_err(), "cut at {at}");
+            assert!(Ledger::read(dir.path()).is_err(), "byte {offset}");
+            std::fs::write(&path, &original[..offset]).unwrap();
+            assert!(Ledger::read(dir.path()).is_err(), "truncated to {offset} bytes");
         }
     }
 }

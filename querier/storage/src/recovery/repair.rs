@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use tricord_model::ShardId;
-use tricord_rocks::Fresh;
+use tricord_rocks::ColumnFamilyRewrite;
 
-use super::guard::{LOST, keep_aside};
+use super::guard::{LOST_DIR, quarantine_file};
 use crate::error::Error;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, Row};
+use crate::window::keys::{self, StateRowKind};
 
 enum RowRecovery {
     Copied,
-    LeftOut,
+    Omitted,
 }
 
 /// Rewrites the `state` column family. The caller holds the flush and row locks and has just written the
@@ -28,27 +28,29 @@ enum RowRecovery {
 /// either case.
 pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
     let mut copied = Vec::new();
-    let mut left_out = 0_usize;
+    let mut omitted = 0_usize;
     for handle in core.handles() {
-        let is_fenced = handle.state.read().damage.is_some();
+        let is_fenced = handle.state.read().corruption.is_some();
         match row_recovery(core, handle.id, is_fenced)? {
             RowRecovery::Copied => copied.push(handle.id),
-            RowRecovery::LeftOut => left_out += 1,
+            RowRecovery::Omitted => omitted += 1,
         }
     }
-    let void = void_shards(core)?;
-    if left_out > 0 {
-        keep_files(core, &core.config.dir.join(LOST));
+    let void_ids = void_shards(core)?;
+    if omitted > 0 {
+        quarantine_state_files(core, &core.config.dir.join(LOST_DIR));
     }
-    core.rocks.renew::<Error>(keys::STATE, &mut |fresh| {
+    core.rocks.rewrite_family::<Error>(keys::STATE, &mut |fresh| {
         copied.iter().try_for_each(|shard| copy_rows(core, *shard, fresh))?;
-        void.iter().try_for_each(|shard| Ok(fresh.put(&keys::row(*shard, Row::Installing), &[1])?))
+        void_ids
+            .iter()
+            .try_for_each(|shard| Ok(fresh.put(&keys::row(*shard, StateRowKind::Installing), &[1])?))
     })?;
-    core.rows.health.mark_repaired();
+    core.state_rows.health.mark_repaired();
     tracing::warn!(
         shards = copied.len(),
-        left_out,
-        "rows of shards were damaged: they are rewritten, without what is lost of shards that are fenced"
+        omitted,
+        "rewrote corrupt shard state rows, omitting the lost rows of fenced shards"
     );
     Ok(())
 }
@@ -56,26 +58,27 @@ pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
 /// Decides whether a shard's rows are copied or omitted.
 fn row_recovery(core: &StoreCore, shard: ShardId, is_fenced: bool) -> Result<RowRecovery, Error> {
     let prefix = keys::state(shard);
-    let mut has_own = false;
-    let read = core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::after(&prefix), &mut |key, _| {
-        has_own |= *key == keys::row(shard, Row::Meta);
-        Ok(true)
-    });
-    match read {
-        Ok(()) if has_own => Ok(RowRecovery::Copied),
-        Ok(()) if is_fenced => Ok(RowRecovery::LeftOut),
-        Ok(()) => Err(Error::corrupt(format!("the row of shard {shard} is gone, {RESTART}"))),
-        Err(error) if error.is_damage() && is_fenced => Ok(RowRecovery::LeftOut),
-        Err(error) if error.is_damage() => {
-            Err(Error::corrupt(format!("the rows of shard {shard} cannot be read ({error}), {RESTART}")))
-        }
+    let mut has_meta_row = false;
+    let scan_result =
+        core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::prefix_end(&prefix), &mut |key, _| {
+            has_meta_row |= *key == keys::row(shard, StateRowKind::Meta);
+            Ok(true)
+        });
+    match scan_result {
+        Ok(()) if has_meta_row => Ok(RowRecovery::Copied),
+        Ok(()) if is_fenced => Ok(RowRecovery::Omitted),
+        Ok(()) => Err(Error::corrupt(format!("meta row of shard {shard} is missing; {RESTART_ADVICE}"))),
+        Err(error) if error.is_corruption() && is_fenced => Ok(RowRecovery::Omitted),
+        Err(error) if error.is_corruption() => Err(Error::corrupt(format!(
+            "cannot read the state rows of shard {shard} ({error}); {RESTART_ADVICE}"
+        ))),
         Err(error) => Err(error),
     }
 }
 
-fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut Fresh<'_>) -> Result<(), Error> {
+fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut ColumnFamilyRewrite<'_>) -> Result<(), Error> {
     let prefix = keys::state(shard);
-    core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::after(&prefix), &mut |key, row| {
+    core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::prefix_end(&prefix), &mut |key, row| {
         fresh.put(key, row)?;
         Ok(true)
     })
@@ -86,37 +89,37 @@ fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut Fresh<'_>) -> Result<
 fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     let mut known: BTreeSet<Vec<u8>> = BTreeSet::new();
     for handle in core.handles() {
-        let mut manifest = core.damages.lost_of(handle.id);
-        for (window_ms, of_window) in &handle.state.read().manifest {
-            manifest.extend(of_window.iter().map(|listed| (*window_ms, *listed)));
+        let mut manifest = core.corruptions.lost_generations(handle.id);
+        for (window_ms, entries) in &handle.state.read().manifest {
+            manifest.extend(entries.iter().map(|entry| (*window_ms, *entry)));
         }
-        known.extend(
-            manifest.iter().map(|(window_ms, listed)| keys::generation(listed.generation(*window_ms))),
-        );
+        known
+            .extend(manifest.iter().map(|(window_ms, entry)| keys::generation(entry.generation(*window_ms))));
     }
-    let mut found: BTreeSet<ShardId> = match core.read_manifest(&known) {
+    let mut shards: BTreeSet<ShardId> = match core.read_manifest(&known) {
         Ok(manifest) => manifest.live.into_keys().collect(),
         // No generation is known, so the unreadable entries cannot belong to a live one.
-        Err(error) if error.is_damage() && known.is_empty() => BTreeSet::new(),
+        Err(error) if error.is_corruption() && known.is_empty() => BTreeSet::new(),
         Err(error) => return Err(error),
     };
     let mut cursor = core.rocks.cursor(keys::STATE, &[], &[0xff; 8])?;
     // The scan stops at unreadable data. The manifest entries cover the remaining shards.
     while let Some(id) = cursor.item().and_then(|(key, _)| key.first_chunk::<4>()).copied() {
         let shard = ShardId(u32::from_be_bytes(id));
-        found.insert(shard);
-        cursor.seek(&keys::after(&keys::state(shard)));
+        shards.insert(shard);
+        cursor.seek(&keys::prefix_end(&keys::state(shard)));
     }
-    found.retain(|shard| core.find(*shard).is_none());
-    Ok(found)
+    shards.retain(|shard| core.find(*shard).is_none());
+    Ok(shards)
 }
 
 /// Preserves the column family's remaining files in `lost_dir`, in case the omitted rows are needed later.
-fn keep_files(core: &StoreCore, lost: &Path) {
-    for (path, _) in core.rocks.paths(keys::STATE).unwrap_or_default() {
-        keep_aside(&path, lost);
+fn quarantine_state_files(core: &StoreCore, lost_dir: &Path) {
+    for (path, _) in core.rocks.file_paths(keys::STATE).unwrap_or_default() {
+        quarantine_file(&path, lost_dir);
     }
 }
 
 /// The remedy for rows that are intact in memory but lost on disk.
-const RESTART: &str = "though memory has them: restart this data node, which fences the shard and has it copied again from another replica";
+const RESTART_ADVICE: &str = "the state in memory is intact; restart this data node to fence the shard and resync it from \
+     another replica";

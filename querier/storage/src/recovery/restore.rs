@@ -5,97 +5,99 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tricord_model::{Seq, ShardId};
 
 use super::drop_corrupt_files::fence_lost;
-use super::lost_files::{self, LostFiles, went_along};
-use super::manifest_copy::{Account, ManifestCopy};
+use super::lost_files::{self, LostFiles, is_generation_lost};
+use super::manifest_copy::{Ledger, ShardLedger};
 use crate::error::Error;
-use crate::replay::fence_rows;
+use crate::replay::fence_for_corrupt_rows;
 use crate::shard::Shard;
-use crate::shard::handle::{ShardHandle, Unread};
-use crate::shard::state::{Meta, StoredShard, stored_shards};
+use crate::shard::handle::{PendingReplay, ShardHandle};
+use crate::shard::state::{ShardMeta, StoredShard, list_stored_shards};
 use crate::store_core::StoreCore;
-use crate::wal::Opened;
-use crate::window::compact::obsolete::remove_parts;
-use crate::window::keys::{self, Generation};
-use crate::window::manifest::{Manifest, Next, generations_of, walk};
+use crate::wal::RecoveredWal;
+use crate::window::compact::obsolete::delete_shard_generations;
+use crate::window::keys::{self, GenerationId};
+use crate::window::manifest::{ScanStep, StoredManifest, generations_of, scan_generations};
 
 /// Creates the shards from their rows and manifest entries and sets their WAL bases. Fences data that the
 /// ledger lists but that is missing from RocksDB. Returns the shards to erase.
 pub(crate) fn restore(
     core: &StoreCore,
-    opened: &mut Opened,
-    manifest_copy: &ManifestCopy,
+    wal: &mut RecoveredWal,
+    ledger: &Ledger,
     lost: &LostFiles,
 ) -> Result<Vec<ShardId>, Error> {
-    let known = manifest_copy.generations();
-    let mut manifest = core.read_manifest_with_doubts(&known, &|shard, window_ms, listed| {
-        lost.doubts(&keys::manifest_entry(listed.generation(window_ms), shard))
-            && !manifest_copy.lists(shard, window_ms, listed)
+    let ledger_prefixes = ledger.generations();
+    let mut manifest = core.read_manifest_with_suspects(&ledger_prefixes, &|shard, window_ms, entry| {
+        lost.is_suspect(&keys::manifest_entry(entry.generation(window_ms), shard))
+            && !ledger.contains(shard, window_ms, entry)
     })?;
-    let stored = stored_shards(&core.rocks, manifest_copy.shards.keys().copied(), &core.rows.health)?;
-    let is_void: HashSet<ShardId> =
+    let stored = list_stored_shards(&core.rocks, ledger.shards.keys().copied(), &core.state_rows.health)?;
+    let void_ids: HashSet<ShardId> =
         stored.iter().filter(|shard| shard.is_void).map(|shard| shard.id).collect();
-    let mut used: HashSet<Generation> = manifest.live.values().flat_map(generations_of).collect();
-    let (doubtful, strange): (Vec<_>, Vec<_>) = std::mem::take(&mut manifest.doubtful)
+    let mut used: HashSet<GenerationId> = manifest.live.values().flat_map(generations_of).collect();
+    let (suspect, orphaned): (Vec<_>, Vec<_>) = std::mem::take(&mut manifest.suspect)
         .into_iter()
         .partition(|(shard, ..)| stored.iter().any(|stored| stored.id == *shard));
     // Removed shards whose manifest entries have reappeared.
-    let mut void: BTreeSet<ShardId> = strange.into_iter().map(|(shard, ..)| shard).collect();
-    for (shard, window_ms, listed) in manifest_copy.missing(&manifest).into_iter().chain(doubtful) {
-        if !is_void.contains(&shard) {
-            let span_ms = core.config.window_ms.saturating_mul(i64::from(listed.windows));
-            core.damages.lose(shard, window_ms, listed, span_ms);
-            used.insert(listed.generation(window_ms));
+    let mut shards_to_erase: BTreeSet<ShardId> = orphaned.into_iter().map(|(shard, ..)| shard).collect();
+    for (shard, window_ms, entry) in ledger.missing_generations(&manifest).into_iter().chain(suspect) {
+        if !void_ids.contains(&shard) {
+            let span_ms = core.config.window_ms.saturating_mul(i64::from(entry.window_count));
+            core.corruptions.record_loss(shard, window_ms, entry, span_ms);
+            used.insert(entry.generation(window_ms));
             // Never reuse the number of a lost generation.
-            core.generations.note(window_ms, listed.number);
+            core.generations.mark_used(window_ms, entry.number);
         }
     }
-    let Manifest { live: mut manifest, replaced, .. } = manifest;
+    let StoredManifest { live: mut manifest, replaced, .. } = manifest;
     let classes: BTreeSet<u8> =
-        manifest.values().flat_map(BTreeMap::values).flatten().map(|listed| listed.class).collect();
-    classes.into_iter().try_for_each(|class| core.classes.check(class))?;
-    remove_parts(core, &replaced, &used)?;
-    let bare = remove_orphans(core, &used, &known)?;
-    let mut room = lost_files::MOST_READ;
-    for (shard, of_shard) in manifest.iter_mut().filter(|(shard, _)| !is_void.contains(shard)) {
+        manifest.values().flat_map(BTreeMap::values).flatten().map(|entry| entry.class).collect();
+    classes.into_iter().try_for_each(|class| core.classes.check_configured(class))?;
+    delete_shard_generations(core, &replaced, &used)?;
+    let without_index = remove_orphans(core, &used, &ledger_prefixes)?;
+    let mut scan_budget = lost_files::MAX_SCANNED_RECORDS;
+    for (shard, shard_manifest) in manifest.iter_mut().filter(|(shard, _)| !void_ids.contains(shard)) {
         // A generation without an index would silently read as empty.
-        fence_lost(core, *shard, of_shard, |shard, of, listed| {
-            bare.contains(&of) || went_along(core, lost, shard, (of.window_ms, *listed), &mut room)
+        fence_lost(core, *shard, shard_manifest, |shard, generation, entry| {
+            without_index.contains(&generation)
+                || is_generation_lost(core, lost, shard, (generation.window_ms, *entry), &mut scan_budget)
         });
     }
     let mut handles = BTreeMap::new();
     for stored in stored {
-        let (id, account) = (stored.id, manifest_copy.shards.get(&stored.id));
-        let of_shard = manifest.remove(&id).unwrap_or_default();
+        let (id, shard_ledger) = (stored.id, ledger.shards.get(&stored.id));
+        let shard_manifest = manifest.remove(&id).unwrap_or_default();
         if stored.is_void {
-            tracing::warn!(shard = id.0, "a copy of the shard was not complete: it is removed");
-            void.insert(id);
+            tracing::warn!(shard = id.0, "removing incomplete shard replica");
+            shards_to_erase.insert(id);
             continue;
         }
-        let (mut shard, has_rows) = load_shard(core, stored, account, opened)?;
-        let through = of_shard.values().flatten().map(|listed| listed.through).max().unwrap_or(Seq(0));
-        shard.manifest = of_shard;
+        let (mut shard, has_rows) = load_shard(core, stored, shard_ledger, wal)?;
+        let through = shard_manifest.values().flatten().map(|entry| entry.through).max().unwrap_or(Seq(0));
+        shard.manifest = shard_manifest;
         // Only committed entries are flushed.
         shard.committed = shard.committed.max(through);
-        opened.set_base(id, shard.base)?;
-        let account = account.filter(|account| account.last > opened.last(id));
-        if let Some(Account { last, .. }) = account {
+        wal.set_base(id, shard.base)?;
+        let shard_ledger = shard_ledger.filter(|shard_ledger| shard_ledger.last > wal.last_seq(id));
+        if let Some(ShardLedger { last, .. }) = shard_ledger {
             return Err(Error::corrupt(format!(
-                "the log of shard {id} ends at entry {}, and entry {last} had been stored: restore the log, or give \
-                 this node a new data directory so that its shards are copied again",
-                opened.last(id)
+                "WAL of shard {id} ends at entry {}, but entry {last} was durable; restore the WAL, or \
+                 give this node a new data directory so that it resyncs its shards",
+                wal.last_seq(id)
             )));
         }
-        let (through, bytes) = opened.unread(id, shard.base.seq);
-        handles.insert(id, ShardHandle::unread(shard, Unread { has_rows, through, bytes }));
+        let (through, bytes) = wal.replay_extent(id, shard.base.seq);
+        handles
+            .insert(id, ShardHandle::with_pending_replay(shard, PendingReplay { has_rows, through, bytes }));
     }
-    for shard in opened.shards() {
+    for shard in wal.shards() {
         if !handles.contains_key(&shard) {
-            opened.forget(shard);
+            wal.remove_shard(shard);
         }
     }
-    void.extend(manifest.into_keys());
+    shards_to_erase.extend(manifest.into_keys());
     core.shards.restore(handles);
-    Ok(void.into_iter().collect())
+    Ok(shards_to_erase.into_iter().collect())
 }
 
 /// Loads a shard without its generations. Fences it if its rows are unreadable, or are older than the ledger
@@ -104,34 +106,37 @@ pub(crate) fn restore(
 fn load_shard(
     core: &StoreCore,
     stored: StoredShard,
-    account: Option<&Account>,
-    opened: &Opened,
+    shard_ledger: Option<&ShardLedger>,
+    wal: &RecoveredWal,
 ) -> Result<(Shard, bool), Error> {
     let id = stored.id;
-    let read = core.rows.health.note(stored.meta);
+    let stored_meta = core.state_rows.health.observe(stored.meta);
     // Take the highest epoch and WAL base that any source records.
-    let row = read.as_ref().copied().unwrap_or_default();
-    let known = account.cloned().unwrap_or_default();
-    let epoch = row.epoch.max(known.epoch).max(opened.last_epoch(id));
-    let base = if row.base.seq < known.base.seq { known.base } else { row.base };
-    let loaded = read.and_then(|meta| {
-        let meta = Meta { epoch, ..meta };
-        if meta.base.seq < known.base.seq && !opened.reaches_back_to(id, meta.base.seq) {
-            let (found, base) = (meta.base.seq, known.base.seq);
-            let why =
-                format!("the rows of shard {id} are those of entry {found}, and had been of entry {base}");
-            return Err(Error::corrupt(why));
+    let row = stored_meta.as_ref().copied().unwrap_or_default();
+    let expected = shard_ledger.cloned().unwrap_or_default();
+    let epoch = row.epoch.max(expected.epoch).max(wal.last_epoch(id));
+    let base = if row.base.seq < expected.base.seq { expected.base } else { row.base };
+    let loaded = stored_meta.and_then(|meta| {
+        let meta = ShardMeta { epoch, ..meta };
+        if meta.base.seq < expected.base.seq && !wal.has_entries_after(id, meta.base.seq) {
+            let (found, base) = (meta.base.seq, expected.base.seq);
+            let reason = format!(
+                "state rows of shard {id} are at WAL entry {found}, but the ledger records entry {base}"
+            );
+            return Err(Error::corrupt(reason));
         }
-        match account.is_some() && meta.base == base {
-            true => Ok((core.rows.without_rows(id, meta), true)),
-            false => Ok((core.rows.load(id, meta)?, false)),
+        match shard_ledger.is_some() && meta.base == base {
+            true => Ok((core.state_rows.shard_from_meta(id, meta), true)),
+            false => Ok((core.state_rows.load(id, meta)?, false)),
         }
     });
     match loaded {
-        Err(error) if error.is_damage() && account.is_none() => Err(unknown(id, &error)),
-        Err(error) if error.is_damage() => {
+        Err(error) if error.is_corruption() && shard_ledger.is_none() => {
+            Err(unlisted_shard_error(id, &error))
+        }
+        Err(error) if error.is_corruption() => {
             let mut shard = Shard::new(id, base, epoch, core.config.window_ms);
-            fence_rows(core, &mut shard, error);
+            fence_for_corrupt_rows(core, &mut shard, error);
             Ok((shard, false))
         }
         loaded => loaded,
@@ -141,40 +146,40 @@ fn load_shard(
 /// Deletes indexes whose data was never ingested. Returns the generations in `used` that have no index.
 fn remove_orphans(
     core: &StoreCore,
-    used: &HashSet<Generation>,
-    known: &BTreeSet<Vec<u8>>,
-) -> Result<HashSet<Generation>, Error> {
-    let (mut orphans, mut bare) = (Vec::new(), used.clone());
-    walk(&core.rocks, keys::INDEX, known, &mut |of, _, _| {
-        bare.remove(&of);
-        if !used.contains(&of) {
-            orphans.push(of);
+    used: &HashSet<GenerationId>,
+    ledger_prefixes: &BTreeSet<Vec<u8>>,
+) -> Result<HashSet<GenerationId>, Error> {
+    let (mut orphans, mut without_index) = (Vec::new(), used.clone());
+    scan_generations(&core.rocks, keys::INDEX, ledger_prefixes, &mut |generation, _, _| {
+        without_index.remove(&generation);
+        if !used.contains(&generation) {
+            orphans.push(generation);
         }
-        Ok(Next::Generation)
+        Ok(ScanStep::NextGeneration)
     })?;
-    for of in orphans {
-        let prefix = keys::generation(of);
-        core.rocks.delete_range(keys::INDEX, &prefix, &keys::after(&prefix))?;
+    for generation in orphans {
+        let prefix = keys::generation(generation);
+        core.rocks.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
     }
     // An unreadable index counts as present: reading it reports the corruption.
-    let is_there = |of: &Generation| -> Result<bool, Error> {
-        let prefix = keys::generation(*of);
-        let cursor = core.rocks.cursor(keys::INDEX, &prefix, &keys::after(&prefix))?;
+    let has_index = |generation: &GenerationId| -> Result<bool, Error> {
+        let prefix = keys::generation(*generation);
+        let cursor = core.rocks.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
         Ok(cursor.item().is_some() || cursor.status().is_err())
     };
-    let mut without = HashSet::new();
-    for of in bare {
-        if !is_there(&of)? {
-            without.insert(of);
+    let mut missing = HashSet::new();
+    for generation in without_index {
+        if !has_index(&generation)? {
+            missing.insert(generation);
         }
     }
-    Ok(without)
+    Ok(missing)
 }
 
 /// The startup error for a shard whose rows are unreadable and that the ledger does not list.
-fn unknown(shard: ShardId, error: &Error) -> Error {
+fn unlisted_shard_error(shard: ShardId, error: &Error) -> Error {
     Error::corrupt(format!(
-        "the rows of shard {shard} cannot be read, and the manifest copy does not say what they were ({error}): restore the \
-         directory, or give this node a new data directory so that its shards are copied again"
+        "cannot read the state rows of shard {shard}, and the ledger does not list the shard ({error}); \
+         restore the directory, or give this node a new data directory so that it resyncs its shards"
     ))
 }

@@ -13,8 +13,8 @@ use crate::Error;
 
 /// All shards of a store, including those that are not replayed yet.
 #[derive(Default)]
-pub(crate) struct Shards {
-    all: RwLock<All>,
+pub(crate) struct ShardRegistry {
+    list: RwLock<ShardList>,
     /// Number of shards whose WAL replay has not finished. Shards added after startup need none, and a shard
     /// is replayed before it is removed.
     pending_replays: AtomicUsize,
@@ -23,13 +23,13 @@ pub(crate) struct Shards {
 /// Shards in ascending ID order. The set rarely changes and most queries read all shards, so the slice is
 /// shared.
 #[derive(Default)]
-struct All {
+struct ShardList {
     ids: Vec<ShardId>,
     handles: Arc<[Arc<ShardHandle>]>,
 }
 
-impl All {
-    fn of(shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> Self {
+impl ShardList {
+    fn from_map(shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> Self {
         Self { ids: shards.keys().copied().collect(), handles: shards.into_values().collect() }
     }
 
@@ -38,34 +38,34 @@ impl All {
     }
 }
 
-impl Shards {
+impl ShardRegistry {
     /// Modifies the set of shards. The previous list is dropped after the lock is released, because freeing a
     /// shard can be slow.
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<ShardId, Arc<ShardHandle>>)) {
-        let mut all = self.all.write();
-        let mut shards = all.handles.iter().map(|handle| (handle.id, Arc::clone(handle))).collect();
-        change(&mut shards);
-        let _former = std::mem::replace(&mut *all, All::of(shards));
-        drop(all);
+    fn update(&self, modify: impl FnOnce(&mut BTreeMap<ShardId, Arc<ShardHandle>>)) {
+        let mut list = self.list.write();
+        let mut shards = list.handles.iter().map(|handle| (handle.id, Arc::clone(handle))).collect();
+        modify(&mut shards);
+        let _previous = std::mem::replace(&mut *list, ShardList::from_map(shards));
+        drop(list);
     }
 
     /// Returns a shard if this node has it.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
-        self.all.read().get(shard).cloned()
+        self.list.read().get(shard).cloned()
     }
 
     /// Returns the requested shards that this node has.
     pub(crate) fn find_all(&self, shards: &[ShardId]) -> Arc<[Arc<ShardHandle>]> {
-        let all = self.all.read();
-        match all.ids == shards {
-            true => Arc::clone(&all.handles),
-            false => shards.iter().filter_map(|shard| all.get(*shard).cloned()).collect(),
+        let list = self.list.read();
+        match list.ids == shards {
+            true => Arc::clone(&list.handles),
+            false => shards.iter().filter_map(|shard| list.get(*shard).cloned()).collect(),
         }
     }
 
     /// Returns all shards in ascending ID order.
     pub(crate) fn all(&self) -> Vec<Arc<ShardHandle>> {
-        self.all.read().handles.to_vec()
+        self.list.read().handles.to_vec()
     }
 
     /// Returns whether every shard is replayed. Takes no lock.
@@ -80,37 +80,37 @@ impl Shards {
 
     /// Returns the IDs of all shards in ascending order.
     pub(crate) fn ids(&self) -> Vec<ShardId> {
-        self.all.read().ids.clone()
+        self.list.read().ids.clone()
     }
 
     /// Returns the total memory usage of all shards, as last measured.
-    pub(crate) fn memory(&self) -> u64 {
-        self.all.read().handles.iter().map(|handle| handle.memory()).sum()
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.list.read().handles.iter().map(|handle| handle.memory_bytes()).sum()
     }
 
     /// Inserts a shard, replacing any shard with the same ID.
-    pub(crate) fn put(&self, handle: Arc<ShardHandle>) {
-        self.change(|shards| _ = shards.insert(handle.id, handle));
+    pub(crate) fn insert(&self, handle: Arc<ShardHandle>) {
+        self.update(|shards| _ = shards.insert(handle.id, handle));
     }
 
-    pub(crate) fn put_new(&self, handle: Arc<ShardHandle>) {
-        self.change(|shards| _ = shards.entry(handle.id).or_insert(handle));
+    pub(crate) fn insert_if_absent(&self, handle: Arc<ShardHandle>) {
+        self.update(|shards| _ = shards.entry(handle.id).or_insert(handle));
     }
 
     pub(crate) fn remove(&self, shard: ShardId) {
-        self.change(|shards| _ = shards.remove(&shard));
+        self.update(|shards| _ = shards.remove(&shard));
     }
 
     /// Sets the shards found at startup, none of which is replayed yet.
     pub(crate) fn restore(&self, shards: BTreeMap<ShardId, Arc<ShardHandle>>) {
         self.pending_replays.store(shards.len(), Ordering::Release);
-        *self.all.write() = All::of(shards);
+        *self.list.write() = ShardList::from_map(shards);
     }
 }
 
 /// The data of a shard that remains to be replayed after startup.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Unread {
+pub(crate) struct PendingReplay {
     /// Whether the state rows must be loaded.
     pub(crate) has_rows: bool,
     /// The last WAL entry to apply.
@@ -123,66 +123,72 @@ pub(crate) struct Unread {
 pub(crate) struct ShardHandle {
     pub(crate) id: ShardId,
     pub(crate) state: RwLock<Shard>,
-    pub(crate) unread: Unread,
+    pub(crate) pending_replay: PendingReplay,
     /// Set once the replay has finished.
-    pub(crate) read_back: OnceLock<Result<(), Error>>,
+    pub(crate) replay_result: OnceLock<Result<(), Error>>,
     /// The shard's memory usage as last measured. It is cached so that summing all shards takes no shard
     /// lock.
-    bytes: AtomicU64,
+    memory_bytes: AtomicU64,
     /// A lagging replica needs the WAL entries after this one. `u64::MAX` means that no replica is lagging.
-    held: AtomicU64,
+    retain_wal_after: AtomicU64,
     /// The shard's base as recorded in the ledger.
-    copied_base: AtomicU64,
+    ledger_base: AtomicU64,
 }
 
 impl ShardHandle {
     /// Creates a handle for a shard that needs no replay.
     pub(crate) fn new(shard: Shard) -> Arc<Self> {
-        Self::of(shard, Unread::default(), Ok(()).into())
+        Self::from_parts(shard, PendingReplay::default(), Ok(()).into())
     }
 
     /// Creates a handle for a shard that must be replayed before use.
-    pub(crate) fn unread(shard: Shard, unread: Unread) -> Arc<Self> {
-        Self::of(shard, unread, OnceLock::new())
+    pub(crate) fn with_pending_replay(shard: Shard, pending_replay: PendingReplay) -> Arc<Self> {
+        Self::from_parts(shard, pending_replay, OnceLock::new())
     }
 
-    fn of(shard: Shard, unread: Unread, read_back: OnceLock<Result<(), Error>>) -> Arc<Self> {
-        let (bytes, held, copied_base) = (AtomicU64::new(0), AtomicU64::new(u64::MAX), AtomicU64::new(0));
+    fn from_parts(
+        shard: Shard,
+        pending_replay: PendingReplay,
+        replay_result: OnceLock<Result<(), Error>>,
+    ) -> Arc<Self> {
+        let (memory_bytes, retain_wal_after, ledger_base) =
+            (AtomicU64::new(0), AtomicU64::new(u64::MAX), AtomicU64::new(0));
         let (id, state) = (shard.id, RwLock::new(shard));
-        let handle = Self { id, state, unread, read_back, bytes, held, copied_base };
-        handle.measure();
+        let handle =
+            Self { id, state, pending_replay, replay_result, memory_bytes, retain_wal_after, ledger_base };
+        handle.update_memory_usage();
         Arc::new(handle)
     }
 
     /// Returns the entry after which a lagging replica needs the WAL, if there is such a replica.
-    pub(crate) fn held(&self) -> Option<Seq> {
-        Some(self.held.load(Ordering::Relaxed)).filter(|seq| *seq < u64::MAX).map(Seq)
+    pub(crate) fn retain_wal_after(&self) -> Option<Seq> {
+        Some(self.retain_wal_after.load(Ordering::Relaxed)).filter(|seq| *seq < u64::MAX).map(Seq)
     }
 
     /// Returns the shard's base as recorded in the ledger.
-    pub(crate) fn copied_base(&self) -> Seq {
-        Seq(self.copied_base.load(Ordering::Acquire))
+    pub(crate) fn ledger_base(&self) -> Seq {
+        Seq(self.ledger_base.load(Ordering::Acquire))
     }
 
-    pub(crate) fn note_manifest_copy(&self, base: Seq) {
-        self.copied_base.store(base.0, Ordering::Release);
+    pub(crate) fn set_ledger_base(&self, base: Seq) {
+        self.ledger_base.store(base.0, Ordering::Release);
     }
 
-    pub(crate) fn measure(&self) {
-        self.note_memory(self.state.read().bytes() as u64);
+    pub(crate) fn update_memory_usage(&self) {
+        self.set_memory_bytes(self.state.read().bytes() as u64);
     }
 
     /// Retains the WAL entries after `after` for a lagging replica. `None` releases them.
-    pub(crate) fn hold(&self, after: Option<Seq>) {
-        self.held.store(after.map_or(u64::MAX, |seq| seq.0), Ordering::Relaxed);
+    pub(crate) fn set_retain_wal_after(&self, after: Option<Seq>) {
+        self.retain_wal_after.store(after.map_or(u64::MAX, |seq| seq.0), Ordering::Relaxed);
     }
 
     /// Returns the shard's memory usage as last measured.
-    pub(crate) fn memory(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_memory(&self, bytes: u64) {
-        self.bytes.store(bytes, Ordering::Relaxed);
+    pub(crate) fn set_memory_bytes(&self, bytes: u64) {
+        self.memory_bytes.store(bytes, Ordering::Relaxed);
     }
 }

@@ -4,19 +4,19 @@
 //! uncertain, so it is deduplicated by its hash, like a retried request. Each series has one running total
 //! regardless of which shard counted a part, and the new parts of a batch are summed into one increment.
 
-use tricord_model::{BatchView, Exemplar, Labels, Parts, SeriesView, Tenant, Value};
+use tricord_model::{BatchView, Exemplar, IdempotencyKeys, Labels, SampleValue, SeriesView, Tenant};
 
-use super::payload::{Others, PayloadSeries, PayloadWriter};
-use super::{Rules, Shard};
+use super::payload::{NonSeriesSections, PayloadSeries, PayloadWriter};
+use super::{Shard, ValidationRules};
 use crate::metrics::delta;
-use crate::traces::Note;
-use crate::{Counts, Error, Validated};
+use crate::traces::EntryMetadata;
+use crate::{Error, ValidatedBatch, WriteCounts};
 
 /// A series with the sum of its increments in the new parts of a batch.
-struct Increment<'a> {
+struct SeriesIncrement<'a> {
     series: &'a SeriesView<'a>,
     labels: Labels,
-    value: Value,
+    value: SampleValue,
 }
 
 impl Shard {
@@ -28,34 +28,37 @@ impl Shard {
         &mut self,
         tenant: &Tenant,
         batch: &BatchView<'_>,
-        parts: &Parts,
-        rules: Rules,
-    ) -> Result<Validated, Error> {
-        let known = self.repeats.of(tenant);
-        let is_new: Vec<bool> = parts.hashes.iter().map(|part| !known.contains(*part)).collect();
+        parts: &IdempotencyKeys,
+        rules: ValidationRules,
+    ) -> Result<ValidatedBatch, Error> {
+        let dedup = self.dedup.for_tenant(tenant);
+        let is_new: Vec<bool> = parts.hashes.iter().map(|hash| !dedup.contains(*hash)).collect();
         let duplicates = is_new.iter().filter(|is_new| !**is_new).count() as u64;
-        let mut counts = Counts { duplicates, ..Counts::default() };
+        let mut counts = WriteCounts { duplicates, ..WriteCounts::default() };
         if !is_new.contains(&true) {
-            return Ok(Validated { is_empty: true, counts, ..Validated::default() });
+            return Ok(ValidatedBatch { is_empty: true, counts, ..ValidatedBatch::default() });
         }
-        let number = self.registry.tenant(tenant);
-        let increments = self.new_of(number, &batch.series, &is_new)?;
+        let tenant_number = self.registry.intern_tenant(tenant);
+        let increments = self.sum_new_increments(tenant_number, &batch.series, &is_new)?;
         let mut payload = PayloadWriter::with_capacity(increments.len());
-        for Increment { series, labels, value } in increments {
-            let (id, introduce) = self.series_id(number, series.fingerprint, &labels, rules.now_ms);
-            let slot = self.registry.find(number, series.fingerprint, u32::MAX);
-            let Some(totals) = slot.and_then(|slot| self.registry.totals(slot)) else { continue };
-            let (state, samples) = delta::count(totals.latest(), &value, rules.now_ms, parts.over_ms);
-            totals.validated(state);
+        for SeriesIncrement { series, labels, value } in increments {
+            let (id, needs_labels) =
+                self.get_or_create_series_id(tenant_number, series.fingerprint, &labels, rules.now_ms);
+            let slot = self.registry.find(tenant_number, series.fingerprint, u32::MAX);
+            let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) else { continue };
+            let (state, samples) =
+                delta::add_period_count(totals.latest(), &value, rules.now_ms, parts.interval_ms);
+            totals.set_validated(state);
             match value {
-                Value::Float(_) => counts.samples += 1,
-                Value::Histogram(_) => counts.histograms += 1,
+                SampleValue::Float(_) => counts.samples += 1,
+                SampleValue::Histogram(_) => counts.histograms += 1,
             }
-            let accepted = series.exemplars().iter().filter(|one| rules.refuse(one.t_ms).is_none());
+            let accepted =
+                series.exemplars().iter().filter(|exemplar| rules.rejection_reason(exemplar.t_ms).is_none());
             let exemplars: Vec<Exemplar> = accepted.cloned().collect();
             counts.exemplars += exemplars.len() as u64;
-            let labels = introduce.then_some(&labels);
-            payload.series(&PayloadSeries {
+            let labels = needs_labels.then_some(&labels);
+            payload.write_series(&PayloadSeries {
                 id,
                 labels,
                 samples: &samples,
@@ -63,45 +66,52 @@ impl Shard {
                 exemplars: &exemplars,
             });
         }
-        let new: Vec<u64> =
-            parts.hashes.iter().zip(is_new).filter(|(_, is_new)| *is_new).map(|(part, _)| *part).collect();
-        let mut known = self.repeats.of(tenant);
-        new.iter().for_each(|part| known.note(*part));
-        let metadata = batch.metadata.iter().filter(|(family, of)| self.is_news(tenant, family, of));
-        let mut others = Others { metadata: metadata.cloned().collect(), ..Others::default() };
-        let [spans, ..] = &mut others.events;
-        *spans = Note::Parts(new).section().into();
-        Ok(Validated { payload: payload.finish(tenant, &others), is_empty: false, counts })
+        let new_hashes: Vec<u64> =
+            parts.hashes.iter().zip(is_new).filter(|(_, is_new)| *is_new).map(|(hash, _)| *hash).collect();
+        let mut dedup = self.dedup.for_tenant(tenant);
+        new_hashes.iter().for_each(|hash| dedup.insert(*hash));
+        let metadata = batch
+            .metadata
+            .iter()
+            .filter(|(family, metadata)| self.should_store_metadata(tenant, family, metadata));
+        let mut sections =
+            NonSeriesSections { metadata: metadata.cloned().collect(), ..NonSeriesSections::default() };
+        let [spans, ..] = &mut sections.events;
+        *spans = EntryMetadata::BatchHashes(new_hashes).to_span_section().into();
+        Ok(ValidatedBatch { payload: payload.finish(tenant, &sections), is_empty: false, counts })
     }
 
     /// Sums the increments of each series over the new parts. In these batches, a sample's `t_ms` is the
     /// index of its part.
-    fn new_of<'a>(
+    fn sum_new_increments<'a>(
         &mut self,
         tenant: u32,
-        all: &'a [SeriesView<'a>],
+        batch_series: &'a [SeriesView<'a>],
         is_new: &[bool],
-    ) -> Result<Vec<Increment<'a>>, Error> {
-        let mut guess = 0;
-        let mut increments = Vec::with_capacity(all.len());
-        for series in all {
+    ) -> Result<Vec<SeriesIncrement<'a>>, Error> {
+        let mut slot_hint = 0;
+        let mut increments = Vec::with_capacity(batch_series.len());
+        for series in batch_series {
             let samples = series.samples();
-            let is_of_new = |at: i64| usize::try_from(at).is_ok_and(|at| is_new.get(at) == Some(&true));
+            let is_new_part = |part_index: i64| {
+                usize::try_from(part_index).is_ok_and(|part_index| is_new.get(part_index) == Some(&true))
+            };
             let mut values =
-                samples.iter().filter(|sample| is_of_new(sample.t_ms)).map(|sample| sample.value);
+                samples.iter().filter(|sample| is_new_part(sample.t_ms)).map(|sample| sample.value);
             let Some(first) = values.next() else { continue };
-            let value = values.try_fold(first, |sum, value| delta::sum(&sum, &value));
-            let value = value
-                .ok_or_else(|| Error::Invalid("increments of a series are of different kinds".to_owned()))?;
-            let slot = self.registry.find(tenant, series.fingerprint, guess);
-            let labels = match slot.and_then(|slot| self.registry.labels_in(slot)) {
-                Some(known) => known,
+            let value = values.try_fold(first, |sum, value| delta::sum_values(&sum, &value));
+            let value = value.ok_or_else(|| {
+                Error::Invalid("increments of one series have incompatible value types".to_owned())
+            })?;
+            let slot = self.registry.find(tenant, series.fingerprint, slot_hint);
+            let labels = match slot.and_then(|slot| self.registry.labels_at(slot)) {
+                Some(labels) => labels,
                 None => series
                     .decode_labels()
-                    .map_err(|error| Error::Invalid(format!("cannot read a series: {error}")))?,
+                    .map_err(|error| Error::Invalid(format!("cannot decode series labels: {error}")))?,
             };
-            guess = slot.map_or(guess, |slot| slot + 1);
-            increments.push(Increment { series, labels, value });
+            slot_hint = slot.map_or(slot_hint, |slot| slot + 1);
+            increments.push(SeriesIncrement { series, labels, value });
         }
         Ok(increments)
     }

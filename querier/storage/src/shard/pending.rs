@@ -23,7 +23,7 @@ pub(crate) enum PendingRow {
 
 /// The state rows to write and to delete, in WAL order.
 #[derive(Default)]
-pub(crate) struct Rows {
+pub(crate) struct PendingRows {
     pending: VecDeque<(Seq, PendingRow)>,
     /// Evicted series whose rows must be deleted. They stay here until the shard's base has passed their
     /// entry, which can take an hour.
@@ -31,7 +31,7 @@ pub(crate) struct Rows {
     evicted_bytes: usize,
 }
 
-impl Rows {
+impl PendingRows {
     pub(crate) fn push(&mut self, seq: Seq, row: PendingRow) {
         self.pending.push_back((seq, row));
     }
@@ -40,7 +40,9 @@ impl Rows {
     /// range.
     pub(crate) fn push_series(&mut self, seq: Seq, id: u32) {
         match self.pending.back_mut() {
-            Some((of, PendingRow::Series(ids))) if *of == seq && ids.end().checked_add(1) == Some(id) => {
+            Some((entry_seq, PendingRow::Series(ids)))
+                if *entry_seq == seq && ids.end().checked_add(1) == Some(id) =>
+            {
                 *ids = *ids.start()..=id;
             }
             _ => self.push(seq, PendingRow::Series(id..=id)),
@@ -61,7 +63,7 @@ impl Rows {
     /// Iterates over the rows of the entries up to `seq`. They stay queued until
     /// [`PendingRows::mark_persisted`] is called.
     pub(crate) fn through(&self, seq: Seq) -> impl Iterator<Item = &PendingRow> {
-        self.pending.iter().take_while(move |(of, _)| *of <= seq).map(|(_, row)| row)
+        self.pending.iter().take_while(move |(entry_seq, _)| *entry_seq <= seq).map(|(_, row)| row)
     }
 
     /// Iterates over the series IDs in the rows of the entries up to `seq`.
@@ -72,15 +74,15 @@ impl Rows {
 
     /// Iterates over the series evicted by the entries up to `seq`.
     pub(crate) fn evicted_through(&self, seq: Seq) -> impl Iterator<Item = u32> + '_ {
-        self.evicted.iter().take_while(move |(of, _)| *of <= seq).flat_map(|(_, ids)| ids)
+        self.evicted.iter().take_while(move |(entry_seq, _)| *entry_seq <= seq).flat_map(|(_, ids)| ids)
     }
 
     /// Records that the rows up to entry `through` are written, and the rows of the series evicted up to
     /// `evicted_through` are deleted.
-    pub(crate) fn written(&mut self, through: Seq, evicted: Seq) {
-        let count = self.pending.partition_point(|(of, _)| *of <= through);
+    pub(crate) fn mark_persisted(&mut self, through: Seq, evicted_through: Seq) {
+        let count = self.pending.partition_point(|(entry_seq, _)| *entry_seq <= through);
         self.pending.drain(..count);
-        let count = self.evicted.partition_point(|(of, _)| *of <= evicted);
+        let count = self.evicted.partition_point(|(entry_seq, _)| *entry_seq <= evicted_through);
         self.evicted_bytes -= self.evicted.drain(..count).map(|(_, ids)| evicted_bytes(&ids)).sum::<usize>();
         self.pending.shrink_to(2 * self.pending.len());
         self.evicted.shrink_to(2 * self.evicted.len());
@@ -101,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_that_have_left_together_take_less_than_a_byte_each_until_their_rows_are_removed() {
-        let (mut rows, ids) = (Rows::default(), (0..3_000).collect::<Vec<u32>>());
+    fn pending_evictions_use_less_than_one_byte_per_series() {
+        let (mut rows, ids) = (PendingRows::default(), (0..3_000).collect::<Vec<u32>>());
         (1..).zip(ids.chunks(1_000)).for_each(|(seq, ids)| rows.evict(Seq(seq), ids));
         assert!(rows.bytes() < ids.len(), "{}", rows.bytes());
         assert!(rows.evicted_through(Seq(2)).eq(0..2_000));
-        rows.written(Seq(3), Seq(2));
+        rows.mark_persisted(Seq(3), Seq(2));
         assert!(rows.evicted_through(Seq(3)).eq(2_000..3_000));
-        rows.written(Seq(3), Seq(3));
+        rows.mark_persisted(Seq(3), Seq(3));
         assert_eq!(rows.bytes(), 0);
     }
 }

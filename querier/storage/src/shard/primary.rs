@@ -2,12 +2,12 @@
 //! payloads.
 
 use bytes::Bytes;
-use tricord_model::{BatchView, Deletion, ShardId, Tenant};
+use tricord_model::{BatchView, DeletionSpec, ShardId, Tenant};
 
-use super::Rules;
-use crate::metrics::deletes::{self, Tombstones};
+use super::ValidationRules;
+use crate::metrics::deletes::{self, TombstoneSet};
 use crate::store::Store;
-use crate::{Error, SeriesRoom, StoreConfig, Validated};
+use crate::{Error, SeriesQuota, StoreConfig, ValidatedBatch};
 
 impl Store {
     /// Validates a batch on the primary. Rejects data that is too old, too far in the future or malformed,
@@ -25,8 +25,8 @@ impl Store {
         tenant: &Tenant,
         batch: BatchView<'_>,
         now_ms: i64,
-    ) -> Result<Validated, Error> {
-        self.validate_within(shard, tenant, batch, None, false, now_ms)
+    ) -> Result<ValidatedBatch, Error> {
+        self.validate_with_quota(shard, tenant, batch, None, false, now_ms)
     }
 
     /// Like [`Store::validate`], but enforces an optional series quota. `is_internal` marks data that the
@@ -34,35 +34,42 @@ impl Store {
     ///
     /// # Errors
     /// Same as [`Store::validate`].
-    pub fn validate_within(
+    pub fn validate_with_quota(
         &self,
         shard: ShardId,
         tenant: &Tenant,
         batch: BatchView<'_>,
-        series: Option<SeriesRoom>,
+        series_quota: Option<SeriesQuota>,
         is_internal: bool,
         now_ms: i64,
-    ) -> Result<Validated, Error> {
+    ) -> Result<ValidatedBatch, Error> {
         let limit = self.core.config.memory_limit_bytes;
         let used = self.core.memory();
         if used > limit {
             return Err(Error::Overloaded { used, limit });
         }
-        if let Some(error) = self.core.log()?.failure() {
+        if let Some(error) = self.core.wal()?.failure() {
             return Err(error);
         }
-        let StoreConfig { retention, future_ms, count_spans, .. } = &self.core.config;
-        let (retention_ms, future_ms) = (retention.of(tenant).keep_ms, *future_ms);
+        let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
+        let (retention_ms, future_ms) = (retention.class_for(tenant).period_ms, *future_ms);
         // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
         // monitor.
-        let counts_spans = *count_spans && *tenant != Tenant::own();
+        let counts_spans = *count_spans && *tenant != Tenant::self_monitoring();
         let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
-        state.check()?;
+        state.check_not_fenced()?;
         state.validate(
             tenant,
             batch,
-            Rules { retention_ms, future_ms, now_ms, counts_spans, series, is_internal },
+            ValidationRules {
+                retention_ms,
+                max_future_ms: future_ms,
+                now_ms,
+                counts_spans,
+                series_quota,
+                is_internal,
+            },
         )
     }
 
@@ -76,12 +83,12 @@ impl Store {
         &self,
         shard: ShardId,
         tenant: &Tenant,
-        deletion: &Deletion,
-    ) -> Result<Validated, Error> {
-        let payload = deletes::payload(tenant, deletion);
-        match deletion.pins {
-            None => self.validate_hiding(shard, payload, Tombstones::have_room),
-            Some(_) => match self.validate_hiding(shard, payload, Tombstones::have_room_to_pin) {
+        deletion: &DeletionSpec,
+    ) -> Result<ValidatedBatch, Error> {
+        let payload = deletes::delete_payload(tenant, deletion);
+        match deletion.pin_query {
+            None => self.validate_tombstone(shard, payload, TombstoneSet::can_add_delete),
+            Some(_) => match self.validate_tombstone(shard, payload, TombstoneSet::can_add_pin) {
                 Err(Error::TooManyDeletes { shard, .. }) => Err(Error::TooManyPins { shard }),
                 validated => validated,
             },
@@ -90,22 +97,22 @@ impl Store {
 
     /// Validates an entry that creates a tombstone. `has_capacity` checks the limit for its kind of
     /// tombstone.
-    pub(crate) fn validate_hiding(
+    pub(crate) fn validate_tombstone(
         &self,
         shard: ShardId,
         payload: Bytes,
-        have_room: fn(&Tombstones, usize) -> bool,
-    ) -> Result<Validated, Error> {
-        if let Some(error) = self.core.log()?.failure() {
+        has_capacity: fn(&TombstoneSet, usize) -> bool,
+    ) -> Result<ValidatedBatch, Error> {
+        if let Some(error) = self.core.wal()?.failure() {
             return Err(error);
         }
         let handle = self.core.handle(shard)?;
         let state = handle.state.read();
-        state.check()?;
-        if !have_room(&state.tombstones, payload.len()) {
+        state.check_not_fenced()?;
+        if !has_capacity(&state.tombstones, payload.len()) {
             return Err(Error::TooManyDeletes { shard, deletes: state.tombstones.len() });
         }
-        Ok(Validated { payload, ..Validated::default() })
+        Ok(ValidatedBatch { payload, ..ValidatedBatch::default() })
     }
 
     /// Returns an entry that evicts some of the idle series found by [`Store::maintain`], or an empty result
@@ -116,16 +123,16 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
-    pub fn validate_idle(&self, shard: ShardId, now_ms: i64) -> Result<Validated, Error> {
-        if let Some(error) = self.core.log()?.failure() {
+    pub fn validate_eviction(&self, shard: ShardId, now_ms: i64) -> Result<ValidatedBatch, Error> {
+        if let Some(error) = self.core.wal()?.failure() {
             return Err(error);
         }
         let handle = self.core.handle(shard)?;
         if handle.state.read().evictable.is_empty() {
-            return Ok(Validated { is_empty: true, ..Validated::default() });
+            return Ok(ValidatedBatch { is_empty: true, ..ValidatedBatch::default() });
         }
         let mut state = handle.state.write();
-        state.check()?;
-        Ok(state.validate_idle(now_ms))
+        state.check_not_fenced()?;
+        Ok(state.validate_eviction(now_ms))
     }
 }

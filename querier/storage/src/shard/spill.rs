@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use super::Shard;
-use super::memtable::Window;
+use super::memtable::HeadWindow;
 use crate::Error;
-use crate::metrics::columns::Columns;
+use crate::metrics::columns::MemtableColumns;
 
 /// The maximum number of scratch files per shard: one each for the current window, the previous window and a
 /// window that is being flushed. A backfill opens many more memtables, but they are flushed within minutes.
-const MOST_FILES: usize = 3;
+const MAX_SPILL_FILES: usize = 3;
 /// Disk space reserved for the WAL, which rejects all further writes once it finds the disk full.
-const SPARE_BYTES: u64 = 256 << 20;
+const MIN_FREE_DISK_BYTES: u64 = 256 << 20;
 
 impl Shard {
-    fn columns(&self) -> impl Iterator<Item = &Columns> {
-        self.windows.values().flat_map(Window::memtables).map(|memtable| &memtable.tables.metrics.columns)
+    fn columns(&self) -> impl Iterator<Item = &MemtableColumns> {
+        self.windows.values().flat_map(HeadWindow::memtables).map(|memtable| &memtable.tables.metrics.columns)
     }
 
     /// Returns the total size of the shard's scratch files.
@@ -29,22 +29,25 @@ impl Shard {
     /// A shard with an unreadable scratch file is fenced, because it would otherwise block the flush of that
     /// window for all shards.
     pub(crate) fn spill(&mut self, dir: &Path) -> Result<(), Error> {
-        if self.damage.is_some() {
+        if self.corruption.is_some() {
             return Ok(());
         }
-        let damage = self.columns().find_map(Columns::damage).cloned();
-        if let Some(error) = damage {
-            tracing::error!(shard = self.id.0, %error, "the shard is fenced");
-            self.damage = Some(error);
+        let corruption = self.columns().find_map(MemtableColumns::corruption).cloned();
+        if let Some(error) = corruption {
+            tracing::error!(shard = self.id.0, %error, "cannot read scratch file; fencing the shard");
+            self.corruption = Some(error);
             return Ok(());
         }
-        let mut files = self.columns().filter(|columns| columns.has_file()).count();
+        let mut file_count = self.columns().filter(|columns| columns.has_file()).count();
         for memtable in self.windows.values_mut().rev().filter_map(|window| window.open.as_mut()) {
             let columns = &memtable.tables.metrics.columns;
-            let more = usize::from(!columns.has_file());
-            if files + more <= MOST_FILES && columns.should_spill() && has_room(dir, columns) {
-                memtable.change(&mut self.memtable_bytes, |tables| tables.metrics.columns.spill(dir))?;
-                files += more;
+            let new_files = usize::from(!columns.has_file());
+            if file_count + new_files <= MAX_SPILL_FILES
+                && columns.should_spill()
+                && has_disk_space(dir, columns)
+            {
+                memtable.update(&mut self.memtable_bytes, |tables| tables.metrics.columns.spill(dir))?;
+                file_count += new_files;
             }
         }
         Ok(())
@@ -52,7 +55,7 @@ impl Shard {
 }
 
 /// Returns whether the disk has enough free space for a new file with all samples of `columns`.
-fn has_room(dir: &Path, columns: &Columns) -> bool {
-    let needed = (columns.file_bytes() + columns.bytes()) as u64 + SPARE_BYTES;
+fn has_disk_space(dir: &Path, columns: &MemtableColumns) -> bool {
+    let needed = (columns.file_bytes() + columns.bytes()) as u64 + MIN_FREE_DISK_BYTES;
     rustix::fs::statvfs(dir).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= needed)
 }

@@ -7,32 +7,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Sample, Seq, ShardId, Tenant, decode_samples, encode_samples};
-use tricord_rocks::Rocks;
+use tricord_rocks::RocksDb;
 
-use super::memtable::Window;
+use super::memtable::HeadWindow;
 use super::payload::{decode_metadata, encode_metadata};
 use super::{PendingRow, Shard};
 use crate::metrics::deletes::{self, Tombstone};
 use crate::metrics::delta::DeltaState;
-use crate::metrics::intervals::Intervals;
-use crate::metrics::registry::Flag;
-use crate::metrics::registry::Registry;
+use crate::metrics::intervals::CountedIntervals;
+use crate::metrics::registry::SeriesFlag;
+use crate::metrics::registry::SeriesRegistry;
 use crate::shard::handle::ShardHandle;
-use crate::wal::Log;
-use crate::window::keys::{self, Row};
-use crate::{Error, Position};
+use crate::wal::Wal;
+use crate::window::keys::{self, StateRowKind};
+use crate::{Error, WalPosition};
 
 const VERSION: u8 = 1;
 /// Once a write batch reaches this size, the rows of the remaining shards go into another batch.
-const BATCH_BYTES: usize = 1 << 20;
+const TARGET_BATCH_BYTES: usize = 1 << 20;
 
 /// The contents of a shard's meta row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Meta {
+pub(crate) struct ShardMeta {
     /// The highest epoch seen.
     pub(crate) epoch: Epoch,
     /// The last WAL entry that is no longer needed. Replay starts after it.
-    pub(crate) base: Position,
+    pub(crate) base: WalPosition,
     /// All series IDs below this value have been used.
     pub(crate) next_id: u32,
     /// Whether no entry up to `base` came from a client. Rows from older versions do not have this flag, and
@@ -44,14 +44,14 @@ pub(crate) struct Meta {
 pub(crate) struct StoredShard {
     pub(crate) id: ShardId,
     /// The meta row, or the error from reading it.
-    pub(crate) meta: Result<Meta, Error>,
+    pub(crate) meta: Result<ShardMeta, Error>,
     /// Whether the shard was being replaced or removed when the process exited. All of its data must then be
     /// ignored.
     pub(crate) is_void: bool,
 }
 
-impl Meta {
-    pub(crate) fn of(shard: &Shard) -> Self {
+impl ShardMeta {
+    pub(crate) fn from_shard(shard: &Shard) -> Self {
         let (next_id, is_internal_only) = (shard.registry.next_id(), !shard.has_client_data);
         Self { epoch: shard.epoch, base: shard.base, next_id, is_internal_only }
     }
@@ -68,28 +68,30 @@ impl Meta {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let input = &mut checked(bytes)?;
+        let input = &mut row_reader(bytes)?;
         let epoch = Epoch(input.u64()?);
-        let base = Position { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
+        let base = WalPosition { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
         Ok(Self { epoch, base, next_id: input.u32()?, is_internal_only: input.rest().first() == Some(&1) })
     }
 }
 
 /// Checks the version byte of a state row and returns a reader for the remaining bytes.
-pub(crate) fn checked(bytes: &[u8]) -> Result<Reader<'_>, Error> {
+pub(crate) fn row_reader(bytes: &[u8]) -> Result<Reader<'_>, Error> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(Reader::new(rest)),
-        _ => Err(Error::corrupt("a row has an unknown version: it may be of a newer build")),
+        _ => Err(Error::corrupt(
+            "state row has an unknown format version; it may have been written by a newer version of Tricord",
+        )),
     }
 }
 
-fn series_row(registry: &Registry, id: u32) -> Option<Vec<u8>> {
+fn encode_series_row(registry: &SeriesRegistry, id: u32) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(256);
     bytes.push(VERSION);
     registry.encode(id, &mut Writer::new(&mut bytes)).map(|()| bytes)
 }
 
-fn delta_row(state: &DeltaState) -> Vec<u8> {
+fn encode_delta_row(state: &DeltaState) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     let total = Sample { t_ms: state.end_ms, start_ms: state.start_ms, value: state.total.clone() };
     let out = &mut Writer::new(&mut bytes);
@@ -99,26 +101,30 @@ fn delta_row(state: &DeltaState) -> Vec<u8> {
 }
 
 pub(crate) fn read_delta(bytes: &[u8]) -> Result<DeltaState, Error> {
-    let input = &mut checked(bytes)?;
+    let input = &mut row_reader(bytes)?;
     let total = decode_samples(input)?.pop();
     let Sample { start_ms, t_ms, value } =
-        total.ok_or_else(|| Error::corrupt("the row of a total is empty"))?;
+        total.ok_or_else(|| Error::corrupt("state row of a delta series has no total"))?;
     // Rows from older versions do not list the counted intervals.
-    let counted = if input.is_empty() { Intervals::whole(start_ms, t_ms) } else { Intervals::decode(input)? };
+    let counted = if input.is_empty() {
+        CountedIntervals::from_range(start_ms, t_ms)
+    } else {
+        CountedIntervals::decode(input)?
+    };
     Ok(DeltaState { start_ms, end_ms: t_ms, total: value, counted: Arc::new(counted) })
 }
 
-pub(crate) fn id_of(key: &[u8]) -> Result<u32, Error> {
+pub(crate) fn parse_series_id(key: &[u8]) -> Result<u32, Error> {
     let id = key.get(5..).and_then(|id| id.try_into().ok()).map(u32::from_be_bytes);
-    id.ok_or_else(|| Error::corrupt("the key of a row is malformed"))
+    id.ok_or_else(|| Error::corrupt("malformed state row key"))
 }
 
 /// Lists the shards that have state rows, plus the `known` shards, which must have some. Corruption that the
 /// scan finds is recorded in `health`.
-pub(crate) fn stored_shards(
-    rocks: &Rocks,
+pub(crate) fn list_stored_shards(
+    rocks: &RocksDb,
     known: impl Iterator<Item = ShardId>,
-    health: &RowsHealth,
+    health: &StateRowsHealth,
 ) -> Result<Vec<StoredShard>, Error> {
     let known: BTreeSet<ShardId> = known.collect();
     let mut ids = known.clone();
@@ -126,31 +132,31 @@ pub(crate) fn stored_shards(
     while let Some(id) = cursor.item().and_then(|(key, _)| key.first_chunk::<4>()).copied() {
         let shard = ShardId(u32::from_be_bytes(id));
         ids.insert(shard);
-        cursor.seek(&keys::after(&keys::state(shard)));
+        cursor.seek(&keys::prefix_end(&keys::state(shard)));
     }
     match cursor.status() {
         // The known shards can still be read individually.
         Err(error) if error.is_corruption() && !known.is_empty() => {
-            tracing::error!(%error, "rows of shards cannot be read");
-            let _ = health.note::<()>(Err(error.into()));
+            tracing::error!(%error, "cannot scan shard state rows");
+            let _ = health.observe::<()>(Err(error.into()));
         }
         status => status?,
     }
-    let shards = ids.into_iter().map(|id| stored_shard(rocks, id, known.contains(&id)));
+    let shards = ids.into_iter().map(|id| read_stored_shard(rocks, id, known.contains(&id)));
     Ok(shards.collect())
 }
 
-fn stored_shard(rocks: &Rocks, id: ShardId, is_known: bool) -> StoredShard {
+fn read_stored_shard(rocks: &RocksDb, id: ShardId, is_known: bool) -> StoredShard {
     let row = |row| rocks.get(keys::STATE, &keys::row(id, row));
-    let read = || -> Result<(Option<Meta>, bool), Error> {
-        let meta = row(Row::Meta)?.map(|bytes| Meta::decode(&bytes)).transpose()?;
-        Ok((meta, row(Row::Installing)?.is_some()))
+    let read = || -> Result<(Option<ShardMeta>, bool), Error> {
+        let meta = row(StateRowKind::Meta)?.map(|bytes| ShardMeta::decode(&bytes)).transpose()?;
+        Ok((meta, row(StateRowKind::Installing)?.is_some()))
     };
-    let gone = || Error::corrupt(format!("the rows of shard {id} are gone"));
+    let missing_error = || Error::corrupt(format!("the state rows of shard {id} are missing"));
     match read() {
         Ok((Some(meta), is_void)) => StoredShard { id, meta: Ok(meta), is_void },
         Ok((None, is_installing)) => {
-            StoredShard { id, meta: Err(gone()), is_void: is_installing || !is_known }
+            StoredShard { id, meta: Err(missing_error()), is_void: is_installing || !is_known }
         }
         Err(error) => StoredShard { id, meta: Err(error), is_void: false },
     }
@@ -158,43 +164,43 @@ fn stored_shard(rocks: &Rocks, id: ShardId, is_known: bool) -> StoredShard {
 
 /// Records whether RocksDB has reported corruption in the `state` column family.
 #[derive(Default)]
-pub(crate) struct RowsHealth {
-    is_damaged: AtomicBool,
+pub(crate) struct StateRowsHealth {
+    is_corrupt: AtomicBool,
 }
 
-impl RowsHealth {
+impl StateRowsHealth {
     /// Passes the result of a read through, and records it if it is a corruption error.
-    pub(crate) fn note<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
-        if let Err(Error::Rocks(error)) = &read
+    pub(crate) fn observe<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        if let Err(Error::Rocks(error)) = &result
             && error.is_corruption()
         {
-            self.is_damaged.store(true, Ordering::Release);
+            self.is_corrupt.store(true, Ordering::Release);
         }
-        read
+        result
     }
 
     /// Returns whether a read has found corruption since the last repair.
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.is_damaged.load(Ordering::Acquire)
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.is_corrupt.load(Ordering::Acquire)
     }
 
     /// Records that the column family was rewritten.
     pub(crate) fn mark_repaired(&self) {
-        self.is_damaged.store(false, Ordering::Release);
+        self.is_corrupt.store(false, Ordering::Release);
     }
 }
 
 /// Reads and writes the state rows of all shards.
 pub(crate) struct StateRows {
-    rocks: Arc<Rocks>,
+    rocks: Arc<RocksDb>,
     window_ms: i64,
     write_lock: Mutex<()>,
-    pub(crate) health: RowsHealth,
+    pub(crate) health: StateRowsHealth,
 }
 
 impl StateRows {
-    pub(crate) fn new(rocks: Arc<Rocks>, window_ms: i64) -> Self {
-        Self { rocks, window_ms, write_lock: Mutex::new(()), health: RowsHealth::default() }
+    pub(crate) fn new(rocks: Arc<RocksDb>, window_ms: i64) -> Self {
+        Self { rocks, window_ms, write_lock: Mutex::new(()), health: StateRowsHealth::default() }
     }
 
     /// Serializes collecting and writing rows, so that an older state never overwrites a newer one.
@@ -203,70 +209,75 @@ impl StateRows {
     }
 
     /// Loads a shard from its state rows. The result has no memtables and no manifest.
-    pub(crate) fn load(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
-        self.health.note(self.read_rows(id, meta))
+    pub(crate) fn load(&self, id: ShardId, meta: ShardMeta) -> Result<Shard, Error> {
+        self.health.observe(self.read_rows(id, meta))
     }
 
     /// Creates a shard from its meta row, without reading its other rows.
-    pub(crate) fn without_rows(&self, id: ShardId, meta: Meta) -> Shard {
+    pub(crate) fn shard_from_meta(&self, id: ShardId, meta: ShardMeta) -> Shard {
         let mut shard = Shard::new(id, meta.base, meta.epoch, self.window_ms);
         shard.registry.raise_next_id(meta.next_id);
         shard.has_client_data = meta.base.seq > Seq(0) && !meta.is_internal_only;
         shard
     }
 
-    fn read_rows(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
-        let mut shard = self.without_rows(id, meta);
-        let range = |row| (keys::row(id, row), keys::after(&keys::row(id, row)));
-        let (from, to) = range(Row::Series);
+    fn read_rows(&self, id: ShardId, meta: ShardMeta) -> Result<Shard, Error> {
+        let mut shard = self.shard_from_meta(id, meta);
+        let range = |row| (keys::row(id, row), keys::prefix_end(&keys::row(id, row)));
+        let (from, to) = range(StateRowKind::Series);
         // The tenant of the previous row.
         let mut tenant = 0;
-        self.rocks.scan_once::<Error>(keys::STATE, &from, &to, &mut |key, row| {
-            let input = &mut checked(row)?;
+        self.rocks.scan_uncached::<Error>(keys::STATE, &from, &to, &mut |key, row| {
+            let input = &mut row_reader(row)?;
             let name = input.str()?;
             if shard.registry.tenant_name(tenant).is_none_or(|last| last.as_str() != name) {
                 let name = Tenant::new(name).map_err(|error| Error::corrupt(error.to_string()))?;
-                tenant = shard.registry.tenant(&name);
+                tenant = shard.registry.intern_tenant(&name);
             }
-            let slot =
-                shard.registry.insert_encoded(id_of(key)?, tenant, input.rest(), Epoch(0), u32::MAX)?;
-            if let Some(series) = slot.and_then(|slot| shard.registry.in_slot(slot)) {
-                series.set(Flag::HasRow, true);
+            let slot = shard.registry.insert_encoded(
+                parse_series_id(key)?,
+                tenant,
+                input.rest(),
+                Epoch(0),
+                u32::MAX,
+            )?;
+            if let Some(series) = slot.and_then(|slot| shard.registry.series_mut(slot)) {
+                series.set_flag(SeriesFlag::HasRow, true);
             }
             Ok(true)
         })?;
-        let (from, to) = range(Row::Delta);
+        let (from, to) = range(StateRowKind::Delta);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
-            shard.restore_delta(id_of(key)?, read_delta(row)?);
+            shard.restore_delta(parse_series_id(key)?, read_delta(row)?);
             Ok(true)
         })?;
-        let (from, to) = range(Row::Tombstone);
+        let (from, to) = range(StateRowKind::Tombstone);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let seq = key.get(5..).and_then(|seq| seq.try_into().ok()).map(u64::from_be_bytes);
-            let seq = Seq(seq.ok_or_else(|| Error::corrupt("the key of a row is malformed"))?);
-            shard.tombstones.insert(Arc::new(deletes::decode(checked(row)?.rest(), seq)?));
+            let seq = Seq(seq.ok_or_else(|| Error::corrupt("malformed state row key"))?);
+            shard.tombstones.insert(Arc::new(deletes::decode(row_reader(row)?.rest(), seq)?));
             Ok(true)
         })?;
-        let (from, to) = range(Row::Metadata);
+        let (from, to) = range(StateRowKind::Metadata);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let tenant =
                 key.get(5..).and_then(|rest| rest.split(|byte| *byte == 0).next()).unwrap_or_default();
             let tenant = std::str::from_utf8(tenant).ok().and_then(|name| Tenant::new(name).ok());
-            let tenant = tenant.ok_or_else(|| Error::corrupt("the key of a row is malformed"))?;
-            let (family, metadata) = decode_metadata(&mut checked(row)?)?;
+            let tenant = tenant.ok_or_else(|| Error::corrupt("malformed state row key"))?;
+            let (family, metadata) = decode_metadata(&mut row_reader(row)?)?;
             shard.metadata.insert((tenant, family), metadata);
             Ok(true)
         })?;
-        if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, Row::Repeats))? {
-            shard.repeats.restore(checked(&row)?.rest());
+        if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, StateRowKind::RetryHashes))? {
+            shard.dedup.restore(row_reader(&row)?.rest());
         }
         Ok(shard)
     }
 
     /// Durably marks a shard as void, so that startup ignores all of its data regardless of any other record.
-    pub(crate) fn make_void(&self, shard: ShardId) -> Result<(), Error> {
+    pub(crate) fn mark_void(&self, shard: ShardId) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
-        batch.put(keys::STATE, &keys::row(shard, Row::Installing), &[1]);
+        batch.put(keys::STATE, &keys::row(shard, StateRowKind::Installing), &[1]);
         Ok(self.rocks.write(batch, true)?)
     }
 
@@ -274,11 +285,11 @@ impl StateRows {
     /// unfinished removal or install.
     pub(crate) fn has_rows(&self, shard: ShardId) -> Result<bool, Error> {
         let prefix = keys::state(shard);
-        let cursor = self.rocks.cursor(keys::STATE, &prefix, &keys::after(&prefix))?;
+        let cursor = self.rocks.cursor(keys::STATE, &prefix, &keys::prefix_end(&prefix))?;
         match cursor.status() {
             // An unreadable row still exists.
             Err(error) if error.is_corruption() => {
-                let _ = self.health.note::<()>(Err(error.into()));
+                let _ = self.health.observe::<()>(Err(error.into()));
                 Ok(true)
             }
             status => Ok(status.map(|()| cursor.item().is_some())?),
@@ -287,10 +298,10 @@ impl StateRows {
 
     /// Writes a shard's meta row, which is durable on return.
     pub(crate) fn write_meta(&self, handle: &ShardHandle) -> Result<(), Error> {
-        let _in_order = self.lock();
-        let meta = Meta::of(&handle.state.read());
+        let _rows_guard = self.lock();
+        let meta = ShardMeta::from_shard(&handle.state.read());
         let mut batch = self.rocks.batch();
-        batch.put(keys::STATE, &keys::row(handle.id, Row::Meta), &meta.encode());
+        batch.put(keys::STATE, &keys::row(handle.id, StateRowKind::Meta), &meta.encode());
         Ok(self.rocks.write(batch, true)?)
     }
 
@@ -299,10 +310,10 @@ impl StateRows {
     ///
     /// All changes to a shard become durable atomically, so the row of a series is deleted only when no entry
     /// that refers to it can be replayed.
-    pub(crate) fn write_rows(&self, log: &Log, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
-        let _in_order = self.lock();
+    pub(crate) fn write_rows(&self, wal: &Wal, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
+        let _rows_guard = self.lock();
         let mut handles = handles.iter();
-        while self.write_batch(log, &mut handles)? >= BATCH_BYTES {
+        while self.write_batch(wal, &mut handles)? >= TARGET_BATCH_BYTES {
             // Otherwise, startup would read these rows from RocksDB's own WAL, which is ten times slower than
             // an SST file.
             self.rocks.flush(keys::STATE)?;
@@ -313,15 +324,15 @@ impl StateRows {
     /// Writes one batch with the rows of the next shards, and returns its size in bytes.
     fn write_batch(
         &self,
-        log: &Log,
+        wal: &Wal,
         handles: &mut std::slice::Iter<'_, Arc<ShardHandle>>,
     ) -> Result<usize, Error> {
         let mut batch = self.rocks.batch();
         let mut written = Vec::new();
-        while batch.size_bytes() < BATCH_BYTES
+        while batch.size_bytes() < TARGET_BATCH_BYTES
             && let Some(handle) = handles.next()
         {
-            if let Some((through, base)) = self.collect_rows(log, &handle.state.read(), &mut batch) {
+            if let Some((through, base)) = self.collect_rows(wal, &handle.state.read(), &mut batch) {
                 written.push((handle, through, base));
             }
         }
@@ -329,17 +340,17 @@ impl StateRows {
             return Ok(0);
         }
         let bytes = batch.size_bytes();
-        log.sync()?;
+        wal.sync()?;
         self.rocks.write(batch, true)?;
         for (handle, through, base) in written {
             let mut shard = handle.state.write();
-            let Shard { registry, rows, .. } = &mut *shard;
-            registry.rows_written(rows.series_through(through));
-            rows.written(through, base.seq);
-            shard.repeats.written(base.seq);
+            let Shard { registry, pending_rows: rows, .. } = &mut *shard;
+            registry.mark_rows_written(rows.series_through(through));
+            rows.mark_persisted(through, base.seq);
+            shard.dedup.mark_persisted(base.seq);
             shard.base = base;
             drop(shard);
-            handle.measure();
+            handle.update_memory_usage();
         }
         Ok(bytes)
     }
@@ -348,51 +359,54 @@ impl StateRows {
     /// `None` if nothing needs to be written.
     fn collect_rows(
         &self,
-        log: &Log,
+        wal: &Wal,
         shard: &Shard,
-        batch: &mut tricord_rocks::Batch<'_>,
-    ) -> Option<(Seq, Position)> {
-        shard.check().ok()?;
+        batch: &mut tricord_rocks::RocksBatch<'_>,
+    ) -> Option<(Seq, WalPosition)> {
+        shard.check_not_fenced().ok()?;
         let through = shard.committed.min(shard.applied.seq);
-        let before = batch.size_bytes();
+        let size_before = batch.size_bytes();
         // Find the last entry that the shard no longer needs once these rows are on disk.
-        let parts = shard.windows.values().flat_map(Window::memtables);
-        let floor = parts.map(|part| Seq(part.from.0.saturating_sub(1))).fold(through, Seq::min);
-        let floor = shard.to_count.floor().map_or(floor, |needed| floor.min(needed));
-        let base = match log.epoch_at(shard.id, floor) {
-            Some(epoch) if floor > shard.base.seq => Position { seq: floor, epoch },
+        let memtables = shard.windows.values().flat_map(HeadWindow::memtables);
+        let floor =
+            memtables.map(|memtable| Seq(memtable.first_seq.0.saturating_sub(1))).fold(through, Seq::min);
+        let floor = shard.span_metrics_backlog.trim_point().map_or(floor, |needed| floor.min(needed));
+        let base = match wal.epoch_at(shard.id, floor) {
+            Some(epoch) if floor > shard.base.seq => WalPosition { seq: floor, epoch },
             _ => shard.base,
         };
-        let repeats = shard.repeats.row(base.seq, || self.repeats_before(shard.id));
-        let has_others = repeats.is_some() || shard.rows.evicted_through(base.seq).next().is_some();
-        if base == shard.base && !has_others && shard.rows_can_wait(through) {
+        let dedup_row = shard.dedup.updated_row(base.seq, || self.read_dedup_row(shard.id));
+        let has_other_changes =
+            dedup_row.is_some() || shard.pending_rows.evicted_through(base.seq).next().is_some();
+        if base == shard.base && !has_other_changes && shard.can_defer_rows(through) {
             return None;
         }
-        shard.rows.through(through).for_each(|row| put_row(batch, shard, row));
-        for id in shard.rows.evicted_through(base.seq) {
-            if shard.registry.get(id).is_none_or(|series| series.is(Flag::Evicted)) {
-                batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Series, id));
-                batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Delta, id));
+        shard.pending_rows.through(through).for_each(|row| put_row(batch, shard, row));
+        for id in shard.pending_rows.evicted_through(base.seq) {
+            if shard.registry.get(id).is_none_or(|series| series.has_flag(SeriesFlag::Evicted)) {
+                batch.delete(keys::STATE, &keys::series_row(shard.id, StateRowKind::Series, id));
+                batch.delete(keys::STATE, &keys::series_row(shard.id, StateRowKind::Delta, id));
             }
         }
-        if let Some(parts) = repeats {
-            let row = [&[VERSION][..], &parts].concat();
-            batch.put(keys::STATE, &keys::row(shard.id, Row::Repeats), &row);
+        if let Some(hashes) = dedup_row {
+            let row = [&[VERSION][..], &hashes].concat();
+            batch.put(keys::STATE, &keys::row(shard.id, StateRowKind::RetryHashes), &row);
         }
-        if batch.size_bytes() == before && base == shard.base {
+        if batch.size_bytes() == size_before && base == shard.base {
             return None;
         }
-        let (key, value) = meta_row(shard.id, Meta { base, ..Meta::of(shard) });
+        let (key, value) = encode_meta_row(shard.id, ShardMeta { base, ..ShardMeta::from_shard(shard) });
         batch.put(keys::STATE, &key, &value);
         Some((through, base))
     }
 
     /// Reads a shard's stored deduplication hashes. If the row is unreadable, records any corruption and
     /// returns no hashes.
-    fn repeats_before(&self, shard: ShardId) -> Vec<u8> {
-        let read = self.rocks.get(keys::STATE, &keys::row(shard, Row::Repeats)).map_err(Error::from);
-        let row = self.health.note(read).ok().flatten();
-        row.and_then(|row| Some(checked(&row).ok()?.rest().to_vec())).unwrap_or_default()
+    fn read_dedup_row(&self, shard: ShardId) -> Vec<u8> {
+        let read =
+            self.rocks.get(keys::STATE, &keys::row(shard, StateRowKind::RetryHashes)).map_err(Error::from);
+        let row = self.health.observe(read).ok().flatten();
+        row.and_then(|row| Some(row_reader(&row).ok()?.rest().to_vec())).unwrap_or_default()
     }
 }
 
@@ -400,26 +414,30 @@ impl Shard {
     /// Returns whether all pending rows up to `through` are for series that are still in memory. Those rows
     /// can wait, because the WAL has their labels. Writing them on arrival would make RocksDB rewrite all
     /// earlier series rows of the shard every few seconds.
-    fn rows_can_wait(&self, through: Seq) -> bool {
-        !self.registry.keeps_rows()
-            && self.rows.through(through).all(|row| matches!(row, PendingRow::Series(_)))
+    fn can_defer_rows(&self, through: Seq) -> bool {
+        !self.registry.has_pending_rows()
+            && self.pending_rows.through(through).all(|row| matches!(row, PendingRow::Series(_)))
     }
 }
 
-fn put_row(batch: &mut tricord_rocks::Batch<'_>, shard: &Shard, row: &PendingRow) {
+fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &PendingRow) {
     match row {
         PendingRow::Series(ids) => {
             for id in ids.clone() {
-                let Some(row) = series_row(&shard.registry, id) else { continue };
-                batch.put(keys::STATE, &keys::series_row(shard.id, Row::Series, id), &row);
+                let Some(row) = encode_series_row(&shard.registry, id) else { continue };
+                batch.put(keys::STATE, &keys::series_row(shard.id, StateRowKind::Series, id), &row);
             }
         }
         PendingRow::Delta(id, state) => {
-            batch.put(keys::STATE, &keys::series_row(shard.id, Row::Delta, *id), &delta_row(state));
+            batch.put(
+                keys::STATE,
+                &keys::series_row(shard.id, StateRowKind::Delta, *id),
+                &encode_delta_row(state),
+            );
         }
         PendingRow::Tombstone(seq) => {
-            if let Some(of) = shard.tombstones.get(*seq) {
-                put_tombstone(batch, shard.id, of);
+            if let Some(tombstone) = shard.tombstones.get(*seq) {
+                put_tombstone(batch, shard.id, tombstone);
             }
         }
         PendingRow::Metadata(tenant, family, metadata) => {
@@ -431,13 +449,22 @@ fn put_row(batch: &mut tricord_rocks::Batch<'_>, shard: &Shard, row: &PendingRow
 }
 
 /// Adds the state row of a tombstone to `batch`.
-pub(crate) fn put_tombstone(batch: &mut tricord_rocks::Batch<'_>, shard: ShardId, of: &Tombstone) {
+pub(crate) fn put_tombstone(
+    batch: &mut tricord_rocks::RocksBatch<'_>,
+    shard: ShardId,
+    tombstone: &Tombstone,
+) {
     let mut value = vec![VERSION];
-    deletes::encode(&of.tenant, &of.deletion, of.sampled.as_ref(), &mut Writer::new(&mut value));
-    batch.put(keys::STATE, &keys::tombstone_row(shard, of.seq), &value);
+    deletes::encode(
+        &tombstone.tenant,
+        &tombstone.deletion,
+        tombstone.sampled.as_ref(),
+        &mut Writer::new(&mut value),
+    );
+    batch.put(keys::STATE, &keys::tombstone_row(shard, tombstone.seq), &value);
 }
 
 /// Returns the key and value of a shard's meta row.
-pub(crate) fn meta_row(shard: ShardId, meta: Meta) -> (Vec<u8>, Vec<u8>) {
-    (keys::row(shard, Row::Meta), meta.encode())
+pub(crate) fn encode_meta_row(shard: ShardId, meta: ShardMeta) -> (Vec<u8>, Vec<u8>) {
+    (keys::row(shard, StateRowKind::Meta), meta.encode())
 }

@@ -5,20 +5,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tricord_model::codec::{CodecError, Reader as In};
+use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{Epoch, Seq, ShardId};
 
-use super::send::Item;
+use super::send::ItemKind;
 use crate::shard::handle::ShardHandle;
-use crate::shard::state::{Meta, meta_row};
+use crate::shard::state::{ShardMeta, encode_meta_row};
 use crate::store_core::StoreCore;
 use crate::traces::restored_payload;
-use crate::wal::Kind;
-use crate::window::keys::{self, Generation, Row};
-use crate::{Entry, Error, Position, Store};
+use crate::wal::RecordKind;
+use crate::window::keys::{self, GenerationId, StateRowKind};
+use crate::{Error, Store, WalEntry, WalPosition};
 
 /// Buffered key-value pairs are ingested, and buffered entries are appended, when they reach this size.
-const FILE_BYTES: usize = 64 << 20;
+const MAX_BUFFERED_BYTES: usize = 64 << 20;
 /// A sanity limit on generation numbers. No window has this many, and recovery may have to probe each number.
 const MAX_GENERATION: u32 = 1 << 20;
 /// The maximum size of an item, so that a corrupt length cannot cause unlimited buffering.
@@ -34,10 +34,10 @@ impl Store {
     pub fn install(
         &self,
         shard: ShardId,
-        position: Position,
+        position: WalPosition,
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>,
     ) -> Result<(), Error> {
-        self.put_in_place(shard, position, chunks, Origin::Replica)
+        self.install_snapshot(shard, position, chunks, SnapshotOrigin::Replica)
     }
 
     /// Like [`Store::install`], but for a backup snapshot that ends at entry `last`. The epochs of the source
@@ -51,7 +51,12 @@ impl Store {
         last: Seq,
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>,
     ) -> Result<(), Error> {
-        self.put_in_place(shard, Position { seq: last, epoch: Epoch(0) }, chunks, Origin::Backup)
+        self.install_snapshot(
+            shard,
+            WalPosition { seq: last, epoch: Epoch(0) },
+            chunks,
+            SnapshotOrigin::Backup,
+        )
     }
 
     /// Returns whether a shard holds any data other than self-monitoring data and rule results. Waits for its
@@ -60,25 +65,25 @@ impl Store {
     pub fn has_client_data(&self, shard: ShardId) -> bool {
         self.core.find(shard).is_some_and(|handle| {
             let state = handle.state.read();
-            state.has_client_data || state.damage.is_some()
+            state.has_client_data || state.corruption.is_some()
         })
     }
 
-    fn put_in_place(
+    fn install_snapshot(
         &self,
         shard: ShardId,
-        position: Position,
+        position: WalPosition,
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>,
-        origin: Origin,
+        origin: SnapshotOrigin,
     ) -> Result<(), Error> {
         let core = &self.core;
-        let _no_flush = core.locks.flush();
+        let _flush_guard = core.locks.flush();
         let epoch = core.find(shard).map(|handle| handle.state.read().epoch);
         self.recovery.remove_shard(shard)?;
-        let mut installing = Installing::begin(core, shard, origin)?;
-        let result = installing.run(chunks).and_then(|()| installing.finish(position, epoch));
+        let mut installer = SnapshotInstaller::begin(core, shard, origin)?;
+        let result = installer.read_chunks(chunks).and_then(|()| installer.finish(position, epoch));
         if result.is_err() {
-            drop(installing);
+            drop(installer);
             self.recovery.remove_shard(shard)?;
             return result;
         }
@@ -90,46 +95,46 @@ impl Store {
 
 /// The source of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+enum SnapshotOrigin {
     /// Another replica of this cluster.
     Replica,
     /// A backup, possibly of another cluster.
     Backup,
 }
 
-impl Origin {
+impl SnapshotOrigin {
     /// Maps an epoch in the snapshot to the epoch that is stored locally.
-    fn epoch(self, epoch: Epoch) -> Epoch {
+    fn local_epoch(self, local_epoch: Epoch) -> Epoch {
         match self {
-            Self::Replica => epoch,
+            Self::Replica => local_epoch,
             Self::Backup => Epoch(0),
         }
     }
 }
 
 /// The state of a snapshot install in progress.
-struct Installing<'a> {
+struct SnapshotInstaller<'a> {
     core: &'a StoreCore,
     shard: ShardId,
-    origin: Origin,
-    meta: Option<Meta>,
+    origin: SnapshotOrigin,
+    meta: Option<ShardMeta>,
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     index: Vec<(Vec<u8>, Vec<u8>)>,
     data: Vec<(Vec<u8>, Vec<u8>)>,
     /// Maps the retention class numbers in the snapshot to the local numbers.
-    classes: BTreeMap<u8, u8>,
-    bytes: usize,
-    files: u32,
-    entries: Vec<Entry>,
+    local_class_ids: BTreeMap<u8, u8>,
+    buffered_bytes: usize,
+    file_count: u32,
+    entries: Vec<WalEntry>,
     /// The key prefixes of the generations received so far.
     generations: BTreeSet<Vec<u8>>,
     handle: Option<Arc<ShardHandle>>,
 }
 
-impl<'a> Installing<'a> {
+impl<'a> SnapshotInstaller<'a> {
     /// Marks the shard as void until the install finishes.
-    fn begin(core: &'a StoreCore, shard: ShardId, origin: Origin) -> Result<Self, Error> {
-        core.rows.make_void(shard)?;
+    fn begin(core: &'a StoreCore, shard: ShardId, origin: SnapshotOrigin) -> Result<Self, Error> {
+        core.state_rows.mark_void(shard)?;
         Ok(Self {
             core,
             shard,
@@ -138,126 +143,135 @@ impl<'a> Installing<'a> {
             rows: Vec::new(),
             index: Vec::new(),
             data: Vec::new(),
-            classes: BTreeMap::from([(0, 0)]),
-            bytes: 0,
-            files: 0,
+            local_class_ids: BTreeMap::from([(0, 0)]),
+            buffered_bytes: 0,
+            file_count: 0,
             entries: Vec::new(),
             generations: BTreeSet::new(),
             handle: None,
         })
     }
 
-    fn run(&mut self, chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>) -> Result<(), Error> {
+    fn read_chunks(&mut self, chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>) -> Result<(), Error> {
         let mut buffer = Vec::new();
         for chunk in chunks {
             buffer.extend_from_slice(&chunk?);
-            let mut used = 0;
-            while let Some((item, key, value, len)) = next_item(&buffer[used..])? {
-                self.take(item, key, value)?;
-                used += len;
+            let mut consumed = 0;
+            while let Some((item, key, value, len)) = next_item(&buffer[consumed..])? {
+                self.add_item(item, key, value)?;
+                consumed += len;
             }
-            buffer.drain(..used);
+            buffer.drain(..consumed);
             if buffer.len() > MAX_ITEM_BYTES {
-                return Err(Error::corrupt("a snapshot has an impossible item"));
+                return Err(Error::corrupt("snapshot item exceeds the maximum size"));
             }
         }
-        if buffer.is_empty() { Ok(()) } else { Err(Error::corrupt("a snapshot is cut off")) }
+        if buffer.is_empty() { Ok(()) } else { Err(Error::corrupt("snapshot is truncated")) }
     }
 
-    fn take(&mut self, item: Item, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    fn add_item(&mut self, item: ItemKind, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match item {
-            Item::Entry => return self.take_entry(key, value),
-            Item::Class => return self.take_class(key, value),
-            Item::State | Item::Index | Item::Data => {}
+            ItemKind::Entry => return self.add_entry(key, value),
+            ItemKind::Class => return self.add_class(key, value),
+            ItemKind::State | ItemKind::Index | ItemKind::Data => {}
         }
         let mut pair = (key.to_vec(), value.to_vec());
-        if matches!(item, Item::Index | Item::Data) {
-            let (class, _) =
-                key.split_first().ok_or_else(|| Error::corrupt("a snapshot has an empty key"))?;
-            let here = self.classes.get(class);
-            pair.0[0] = *here.ok_or_else(|| Error::corrupt("a snapshot does not name a retention class"))?;
+        if matches!(item, ItemKind::Index | ItemKind::Data) {
+            let (class, _) = key.split_first().ok_or_else(|| Error::corrupt("snapshot has an empty key"))?;
+            let local_id = self.local_class_ids.get(class);
+            pair.0[0] =
+                *local_id.ok_or_else(|| Error::corrupt("snapshot uses an undeclared retention class"))?;
         }
         let prefix = keys::state(self.shard);
         match item {
-            Item::State if !key.starts_with(&prefix) => {
-                return Err(Error::corrupt("a snapshot is of another shard"));
+            ItemKind::State if !key.starts_with(&prefix) => {
+                return Err(Error::corrupt("snapshot belongs to a different shard"));
             }
-            Item::State if *key == keys::row(self.shard, Row::Meta) => {
-                let meta = Meta::decode(value)?;
-                let base = Position { epoch: self.origin.epoch(meta.base.epoch), ..meta.base };
-                let is_internal_only = meta.is_internal_only && self.origin == Origin::Replica;
-                self.meta =
-                    Some(Meta { epoch: self.origin.epoch(meta.epoch), base, is_internal_only, ..meta });
+            ItemKind::State if *key == keys::row(self.shard, StateRowKind::Meta) => {
+                let meta = ShardMeta::decode(value)?;
+                let base = WalPosition { epoch: self.origin.local_epoch(meta.base.epoch), ..meta.base };
+                let is_internal_only = meta.is_internal_only && self.origin == SnapshotOrigin::Replica;
+                self.meta = Some(ShardMeta {
+                    epoch: self.origin.local_epoch(meta.epoch),
+                    base,
+                    is_internal_only,
+                    ..meta
+                });
             }
-            Item::State if *key == keys::row(self.shard, Row::Installing) => {
-                return Err(Error::corrupt("a snapshot is of a shard that is not complete"));
+            ItemKind::State if *key == keys::row(self.shard, StateRowKind::Installing) => {
+                return Err(Error::corrupt("snapshot was taken from a partially installed shard"));
             }
-            Item::State => self.rows.push(pair),
-            Item::Index => {
-                self.raise_generation(&pair.0)?;
+            ItemKind::State => self.rows.push(pair),
+            ItemKind::Index => {
+                self.reserve_generation(&pair.0)?;
                 self.index.push(pair);
             }
-            Item::Data => {
-                if let Some(of) = self.raise_generation(&pair.0)?
+            ItemKind::Data => {
+                if let Some(generation) = self.reserve_generation(&pair.0)?
                     && keys::parse_manifest_entry(&pair.0).is_some()
                 {
-                    self.generations.insert(keys::generation(of));
+                    self.generations.insert(keys::generation(generation));
                 }
                 self.data.push(pair);
             }
-            Item::Entry | Item::Class => {}
+            ItemKind::Entry | ItemKind::Class => {}
         }
-        self.bytes += key.len() + value.len();
-        if self.bytes >= FILE_BYTES { self.ingest() } else { Ok(()) }
+        self.buffered_bytes += key.len() + value.len();
+        if self.buffered_bytes >= MAX_BUFFERED_BYTES { self.ingest() } else { Ok(()) }
     }
 
     /// Reserves the generation number in `key` as soon as its first pair arrives, so that it is not allocated
     /// again.
-    fn raise_generation(&self, key: &[u8]) -> Result<Option<Generation>, Error> {
-        let Some(of) = keys::parse_generation(key) else { return Ok(None) };
-        if of.number > MAX_GENERATION {
-            return Err(Error::corrupt("a snapshot has an impossible generation"));
+    fn reserve_generation(&self, key: &[u8]) -> Result<Option<GenerationId>, Error> {
+        let Some(generation) = keys::parse_generation(key) else { return Ok(None) };
+        if generation.number > MAX_GENERATION {
+            return Err(Error::corrupt("snapshot has a generation number that is out of range"));
         }
-        self.core.generations.note(of.window_ms, of.number);
-        Ok(Some(of))
+        self.core.generations.mark_used(generation.window_ms, generation.number);
+        Ok(Some(generation))
     }
 
-    fn take_class(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+    fn add_class(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let name = String::from_utf8_lossy(value);
-        let ([number], Some(here)) = (key, self.core.classes.number(&name)) else {
+        let ([number], Some(local_id)) = (key, self.core.classes.number(&name)) else {
             return Err(Error::Invalid(format!(
-                "shard {} has data of retention class {name:?}, which retention_classes lacks on this node: give all \
-                 data nodes the same",
+                "shard {} has data in retention class {name:?}, which is missing from retention_classes \
+                 on this node; configure the same classes on all data nodes",
                 self.shard
             )));
         };
-        self.classes.insert(*number, here);
+        self.local_class_ids.insert(*number, local_id);
         Ok(())
     }
 
-    fn take_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let input = &mut In::new(key);
+    fn add_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let input = &mut Reader::new(key);
         let (seq, epoch) = (Seq(input.u64()?), Epoch(input.u64()?));
         let payload = match self.origin {
-            Origin::Replica => Bytes::copy_from_slice(value),
-            Origin::Backup => restored_payload(Bytes::copy_from_slice(value), epoch),
+            SnapshotOrigin::Replica => Bytes::copy_from_slice(value),
+            SnapshotOrigin::Backup => restored_payload(Bytes::copy_from_slice(value), epoch),
         };
-        self.entries.push(Entry { shard: self.shard, seq, epoch: self.origin.epoch(epoch), payload });
-        self.bytes += value.len();
-        if self.bytes >= FILE_BYTES { self.append() } else { Ok(()) }
+        self.entries.push(WalEntry {
+            shard: self.shard,
+            seq,
+            epoch: self.origin.local_epoch(epoch),
+            payload,
+        });
+        self.buffered_bytes += value.len();
+        if self.buffered_bytes >= MAX_BUFFERED_BYTES { self.append_entries() } else { Ok(()) }
     }
 
     /// Writes the buffered key-value pairs to RocksDB.
     fn ingest(&mut self) -> Result<(), Error> {
-        let dir = self.core.staging();
-        std::fs::create_dir_all(&dir).map_err(|error| Error::io("make directory", &dir, &error))?;
+        let dir = self.core.staging_dir();
+        std::fs::create_dir_all(&dir).map_err(|error| Error::io("create directory", &dir, &error))?;
         for (family, pairs) in [(keys::INDEX, &mut self.index), (keys::DATA, &mut self.data)] {
             if pairs.is_empty() {
                 continue;
             }
-            self.files += 1;
-            let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.files));
-            let mut file = self.core.rocks.sorted_file(family, &path)?;
+            self.file_count += 1;
+            let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.file_count));
+            let mut file = self.core.rocks.sst_writer(family, &path)?;
             pairs.drain(..).for_each(|(key, value)| file.put(key, value));
             file.finish()?;
             self.core.rocks.ingest(family, &[path])?;
@@ -265,49 +279,51 @@ impl<'a> Installing<'a> {
         let mut batch = self.core.rocks.batch();
         self.rows.drain(..).for_each(|(key, value)| batch.put(keys::STATE, &key, &value));
         self.core.rocks.write(batch, true)?;
-        self.bytes = 0;
+        self.buffered_bytes = 0;
         Ok(())
     }
 
     /// Loads and registers the shard on the first call. All items except WAL entries must have arrived.
-    fn start(&mut self) -> Result<Arc<ShardHandle>, Error> {
+    fn open_shard(&mut self) -> Result<Arc<ShardHandle>, Error> {
         if let Some(handle) = &self.handle {
             return Ok(Arc::clone(handle));
         }
         self.ingest()?;
-        let meta = self.meta.ok_or_else(|| Error::corrupt("a snapshot lacks the shard's own row"))?;
-        let mut shard = self.core.rows.load(self.shard, meta)?;
+        let meta = self.meta.ok_or_else(|| Error::corrupt("snapshot is missing the shard's meta row"))?;
+        let mut shard = self.core.state_rows.load(self.shard, meta)?;
         let mut manifest = self.core.read_manifest(&self.generations)?;
         if !self
             .generations
             .iter()
             .filter_map(|key| keys::parse_generation(key))
-            .all(|of| manifest.has(self.shard, of))
+            .all(|generation| manifest.contains(self.shard, generation))
         {
-            return Err(Error::corrupt("windows of a snapshot cannot be read back"));
+            return Err(Error::corrupt(
+                "cannot read the manifest entries of the snapshot after installing them",
+            ));
         }
         shard.manifest = manifest.live.remove(&self.shard).unwrap_or_default();
-        self.core.log()?.control(Kind::Reset, self.shard, meta.base)?;
+        self.core.wal()?.write_control(RecordKind::Reset, self.shard, meta.base)?;
         let handle = ShardHandle::new(shard);
-        self.core.shards.put(Arc::clone(&handle));
+        self.core.shards.insert(Arc::clone(&handle));
         self.handle = Some(Arc::clone(&handle));
         Ok(handle)
     }
 
-    fn append(&mut self) -> Result<(), Error> {
-        self.start()?;
-        self.bytes = 0;
+    fn append_entries(&mut self) -> Result<(), Error> {
+        self.open_shard()?;
+        self.buffered_bytes = 0;
         let entries = std::mem::take(&mut self.entries);
-        if entries.is_empty() { Ok(()) } else { self.core.log()?.append_and_wait(entries) }
+        if entries.is_empty() { Ok(()) } else { self.core.wal()?.append_and_wait(entries) }
     }
 
-    fn finish(&mut self, position: Position, epoch: Option<Epoch>) -> Result<(), Error> {
-        self.append()?;
-        let handle = self.start()?;
-        let reached = self.core.log()?.position(self.shard);
+    fn finish(&mut self, position: WalPosition, epoch: Option<Epoch>) -> Result<(), Error> {
+        self.append_entries()?;
+        let handle = self.open_shard()?;
+        let reached = self.core.wal()?.position(self.shard);
         if reached != position {
             return Err(Error::corrupt(format!(
-                "a snapshot reaches entry {} of epoch {}, not {} of {}",
+                "snapshot ends at entry {} of epoch {}, expected entry {} of epoch {}",
                 reached.seq, reached.epoch, position.seq, position.epoch
             )));
         }
@@ -315,27 +331,27 @@ impl<'a> Installing<'a> {
             let mut state = handle.state.write();
             state.epoch = state.epoch.max(epoch.unwrap_or_default());
             state.committed = state.committed.max(position.seq);
-            Meta::of(&state)
+            ShardMeta::from_shard(&state)
         };
         let mut batch = self.core.rocks.batch();
-        let (key, value) = meta_row(self.shard, meta);
+        let (key, value) = encode_meta_row(self.shard, meta);
         batch.put(keys::STATE, &key, &value);
-        batch.delete(keys::STATE, &keys::row(self.shard, Row::Installing));
+        batch.delete(keys::STATE, &keys::row(self.shard, StateRowKind::Installing));
         Ok(self.core.rocks.write(batch, true)?)
     }
 }
 
 /// An item's kind, key, value and total encoded length.
-type Read<'a> = (Item, &'a [u8], &'a [u8], usize);
+type DecodedItem<'a> = (ItemKind, &'a [u8], &'a [u8], usize);
 
 /// Decodes the item at the start of `buffer`. Returns `None` if it is still incomplete.
-fn next_item(buffer: &[u8]) -> Result<Option<Read<'_>>, Error> {
-    let input = &mut In::new(buffer);
-    let read = (|| -> Result<_, CodecError> { Ok((input.u8()?, input.bytes()?, input.bytes()?)) })();
-    match read {
-        Ok((number, key, value)) => {
+fn next_item(buffer: &[u8]) -> Result<Option<DecodedItem<'_>>, Error> {
+    let input = &mut Reader::new(buffer);
+    let decoded = (|| -> Result<_, CodecError> { Ok((input.u8()?, input.bytes()?, input.bytes()?)) })();
+    match decoded {
+        Ok((tag, key, value)) => {
             let item =
-                Item::from_number(number).ok_or_else(|| Error::corrupt("a snapshot has an unknown item"))?;
+                ItemKind::from_tag(tag).ok_or_else(|| Error::corrupt("snapshot has an unknown item kind"))?;
             Ok(Some((item, key, value, buffer.len() - input.rest().len())))
         }
         Err(CodecError::Truncated) => Ok(None),

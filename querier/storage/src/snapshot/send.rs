@@ -7,18 +7,18 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use tricord_model::codec::Writer as Out;
+use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 
-use crate::format::{DENSE_SINCE, FORMAT, LOGS_SINCE, SPAN_COLUMNS_SINCE};
-use crate::locks::Pin;
+use crate::format::{CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE};
+use crate::locks::SnapshotPin;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
-use crate::{Error, Position, Store};
+use crate::{Error, Store, WalPosition};
 
 /// A shard snapshot as chunks of at most 1 MiB. Chunk boundaries have no meaning.
 pub type SnapshotChunks = Box<dyn Iterator<Item = Result<Vec<u8>, Error>> + Send>;
@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The kind of an item in a snapshot stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Item {
+pub(super) enum ItemKind {
     State = 1,
     Index = 2,
     Data = 3,
@@ -37,36 +37,36 @@ pub(super) enum Item {
     Class = 5,
 }
 
-impl Item {
-    pub(super) fn from_number(number: u8) -> Option<Self> {
+impl ItemKind {
+    pub(super) fn from_tag(tag: u8) -> Option<Self> {
         [Self::State, Self::Index, Self::Data, Self::Entry, Self::Class]
             .into_iter()
-            .find(|item| *item as u8 == number)
+            .find(|item| *item as u8 == tag)
     }
 }
 
-fn put(out: &mut Vec<u8>, item: Item, key: &[u8], value: &[u8]) {
+fn encode_item(out: &mut Vec<u8>, item: ItemKind, key: &[u8], value: &[u8]) {
     out.push(item as u8);
-    let out = &mut Out::new(out);
+    let out = &mut Writer::new(out);
     out.bytes(key);
     out.bytes(value);
 }
 
 /// Returns the numbers of the retention classes in which a shard has data, except the default class.
-fn named_classes(shard: &Shard) -> BTreeSet<u8> {
-    shard.manifest.values().flatten().map(|listed| listed.class).filter(|class| *class > 0).collect()
+fn non_default_classes(shard: &Shard) -> BTreeSet<u8> {
+    shard.manifest.values().flatten().map(|entry| entry.class).filter(|class| *class > 0).collect()
 }
 
 /// An iterator over the chunks of a snapshot.
-struct Sending {
+struct SnapshotSender {
     core: Arc<StoreCore>,
-    _pin: Pin,
+    _pin: SnapshotPin,
     /// The shard's handle when the snapshot began. A shard is unregistered before its data is removed, so a
     /// read was complete if this handle is still registered afterward.
     handle: Arc<ShardHandle>,
     buffer: Vec<u8>,
     /// The key ranges that remain to be sent: item kind, next key and end key.
-    ranges: VecDeque<(Item, Vec<u8>, Vec<u8>)>,
+    ranges: VecDeque<(ItemKind, Vec<u8>, Vec<u8>)>,
     after: Seq,
     last: Seq,
 }
@@ -78,10 +78,10 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`] or an I/O error. The chunks can also be errors, such as [`Error::Removed`] if
     /// the shard is dropped or replaced before the last chunk is read.
-    pub fn snapshot(&self, shard: ShardId) -> Result<(Position, SnapshotChunks), Error> {
+    pub fn snapshot(&self, shard: ShardId) -> Result<(WalPosition, SnapshotChunks), Error> {
         let core = &self.core;
-        let _no_flush = core.locks.flush();
-        let _no_rows = core.rows.lock();
+        let _flush_guard = core.locks.flush();
+        let _rows_guard = core.state_rows.lock();
         // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
         let pin = core.locks.pin();
@@ -89,35 +89,35 @@ impl Store {
         let mut buffer = Vec::new();
         let (position, base) = {
             let state = handle.state.read();
-            state.check()?;
+            state.check_not_fenced()?;
             // Do not propagate lost or unreadable data to another replica.
-            core.damages.of_shard(shard).map_or(Ok(()), Err)?;
+            core.corruptions.shard_error(shard).map_or(Ok(()), Err)?;
             let seq = state.committed.min(state.applied.seq).max(state.base.seq);
-            for class in named_classes(&state) {
+            for class in non_default_classes(&state) {
                 let name = core.classes.name(class).unwrap_or_default();
-                put(&mut buffer, Item::Class, &[class], name.as_bytes());
+                encode_item(&mut buffer, ItemKind::Class, &[class], name.as_bytes());
             }
             for (window_ms, manifest) in &state.manifest {
-                for listed in manifest {
-                    let of = listed.generation(*window_ms);
-                    let prefix = keys::shard(of, shard);
-                    ranges.push_back((Item::Index, prefix.clone(), keys::after(&prefix)));
-                    ranges.push_back((Item::Data, prefix.clone(), keys::after(&prefix)));
-                    let key = keys::manifest_entry(of, shard);
-                    ranges.push_back((Item::Data, key.clone(), keys::after(&key)));
+                for entry in manifest {
+                    let generation = entry.generation(*window_ms);
+                    let prefix = keys::shard(generation, shard);
+                    ranges.push_back((ItemKind::Index, prefix.clone(), keys::prefix_end(&prefix)));
+                    ranges.push_back((ItemKind::Data, prefix.clone(), keys::prefix_end(&prefix)));
+                    let key = keys::manifest_entry(generation, shard);
+                    ranges.push_back((ItemKind::Data, key.clone(), keys::prefix_end(&key)));
                 }
             }
-            let epoch = core.log_epoch_at(shard, seq).unwrap_or(state.base.epoch);
-            (Position { seq, epoch }, state.base)
+            let epoch = core.wal_epoch_at(shard, seq).unwrap_or(state.base.epoch);
+            (WalPosition { seq, epoch }, state.base)
         };
         let prefix = keys::state(shard);
         let rows =
-            core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::after(&prefix), &mut |key, value| {
-                put(&mut buffer, Item::State, key, value);
+            core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::prefix_end(&prefix), &mut |key, value| {
+                encode_item(&mut buffer, ItemKind::State, key, value);
                 Ok(true)
             });
-        core.rows.health.note(rows)?;
-        let sending = Sending {
+        core.state_rows.health.observe(rows)?;
+        let sender = SnapshotSender {
             core: Arc::clone(core),
             _pin: pin,
             handle,
@@ -126,7 +126,7 @@ impl Store {
             after: base.seq,
             last: position.seq,
         };
-        Ok((position, Box::new(sending)))
+        Ok((position, Box::new(sender)))
     }
 
     /// Returns the committed entries in `(after, through]`. Appended to a snapshot that ends at `after`, they
@@ -139,14 +139,14 @@ impl Store {
         shard: ShardId,
         after: Seq,
         through: Seq,
-    ) -> Result<Option<(Position, SnapshotChunks)>, Error> {
+    ) -> Result<Option<(WalPosition, SnapshotChunks)>, Error> {
         let (core, handle) = (Arc::clone(&self.core), self.core.handle(shard)?);
         let _pin = core.locks.pin();
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
-        let Some(epoch) = core.log_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
+        let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
         let (buffer, ranges) = Default::default();
-        let sending = Sending { core, _pin, handle, buffer, ranges, after, last: through };
-        Ok(Some((Position { seq: through, epoch }, Box::new(sending))))
+        let sender = SnapshotSender { core, _pin, handle, buffer, ranges, after, last: through };
+        Ok(Some((WalPosition { seq: through, epoch }, Box::new(sender))))
     }
 
     /// Returns the format version needed to read the generations in a shard's snapshot, or 0 if every
@@ -154,26 +154,26 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
-    pub fn format_of(&self, shard: ShardId) -> Result<u32, Error> {
+    pub fn required_format(&self, shard: ShardId) -> Result<u32, Error> {
         let (handle, is_dense) = (self.core.handle(shard)?, self.compactor.writes_dense_columns());
         let state = handle.state.read();
-        let needs = state.manifest.values().flatten().flat_map(|listed| {
+        let formats = state.manifest.values().flatten().flat_map(|entry| {
             [
-                (listed.records[Signal::Logs] > 0).then_some(LOGS_SINCE),
-                (listed.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
-                (listed.is_merged && is_dense).then_some(DENSE_SINCE),
+                (entry.records[Signal::Logs] > 0).then_some(LOGS_SINCE),
+                (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
+                (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
             ]
         });
-        Ok(needs.flatten().max().unwrap_or(0))
+        Ok(formats.flatten().max().unwrap_or(0))
     }
 
     /// Returns the retention classes in which a shard has data, except the default class.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
-    pub fn classes_of(&self, shard: ShardId) -> Result<Vec<String>, Error> {
+    pub fn shard_classes(&self, shard: ShardId) -> Result<Vec<String>, Error> {
         let handle = self.core.handle(shard)?;
-        let classes = named_classes(&handle.state.read()).into_iter();
+        let classes = non_default_classes(&handle.state.read()).into_iter();
         Ok(classes.map(|class| self.core.classes.name(class).unwrap_or_default().to_owned()).collect())
     }
 
@@ -181,7 +181,7 @@ impl Store {
     /// must support both.
     #[must_use]
     pub fn layout(&self) -> (u32, i64) {
-        (FORMAT, self.core.config.window_ms)
+        (CURRENT_FORMAT, self.core.config.window_ms)
     }
 
     /// Returns the configured retention classes, except the default class.
@@ -194,84 +194,84 @@ impl Store {
 /// If the pair is a manifest entry that records deletes after `last`, returns its value with that position
 /// lowered to `last`. The receiver does not have those deletes, and may reuse their sequence numbers for
 /// other deletes.
-fn as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-    let of = keys::parse_manifest_entry(key).and_then(|_| keys::parse_generation(key));
-    let Some(of) = of else { return Ok(None) };
-    let (mut listed, replaced) = decode_manifest_entry(of, value)?;
-    if listed.deleted <= last {
+fn manifest_entry_as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+    let generation = keys::parse_manifest_entry(key).and_then(|_| keys::parse_generation(key));
+    let Some(generation) = generation else { return Ok(None) };
+    let (mut entry, replaced) = decode_manifest_entry(generation, value)?;
+    if entry.deletes_applied_through <= last {
         return Ok(None);
     }
-    listed.deleted = last;
-    Ok(Some(encode_manifest_entry(&listed, &replaced)))
+    entry.deletes_applied_through = last;
+    Ok(Some(encode_manifest_entry(&entry, &replaced)))
 }
 
-impl Sending {
+impl SnapshotSender {
     /// Checks that the shard was neither removed nor found corrupt, which means that all reads so far were
     /// complete.
-    fn is_there(&self) -> Result<(), Error> {
+    fn check_shard_intact(&self) -> Result<(), Error> {
         let (core, shard) = (&self.core, self.handle.id);
-        if !core.find(shard).is_some_and(|now| Arc::ptr_eq(&now, &self.handle)) {
-            let (from, until) = ("its begin".to_owned(), "its end".to_owned());
+        if !core.find(shard).is_some_and(|current| Arc::ptr_eq(&current, &self.handle)) {
+            let (from, until) = ("its start".to_owned(), "its end".to_owned());
             return Err(Error::Removed { shard, from, until });
         }
         // A scan silently skips a generation that was lost during the transfer.
-        core.damages.of_shard(shard).map_or(Ok(()), Err)
+        core.corruptions.shard_error(shard).map_or(Ok(()), Err)
     }
 
     /// Appends the next items to the buffer. Returns `false` at the end of the snapshot.
-    fn fill(&mut self) -> Result<bool, Error> {
+    fn fill_buffer(&mut self) -> Result<bool, Error> {
         let core = &self.core;
         if let Some((item, from, to)) = self.ranges.pop_front() {
-            let family = if item == Item::Index { keys::INDEX } else { keys::DATA };
+            let family = if item == ItemKind::Index { keys::INDEX } else { keys::DATA };
             let buffer = &mut self.buffer;
-            let mut next = None;
+            let mut resume_key = None;
             let last = self.last;
-            let read = core.rocks.scan::<Error>(family, &from, &to, &mut |key, value| {
+            let result = core.rocks.scan::<Error>(family, &from, &to, &mut |key, value| {
                 if buffer.len() >= CHUNK_BYTES {
-                    next = Some(key.to_vec());
+                    resume_key = Some(key.to_vec());
                     return Ok(false);
                 }
-                match as_of(last, key, value)? {
-                    Some(older) => put(buffer, item, key, &older),
-                    None => put(buffer, item, key, value),
+                match manifest_entry_as_of(last, key, value)? {
+                    Some(rewritten) => encode_item(buffer, item, key, &rewritten),
+                    None => encode_item(buffer, item, key, value),
                 }
                 Ok(true)
             });
-            self.is_there()?;
-            read?;
-            if let Some(key) = next {
+            self.check_shard_intact()?;
+            result?;
+            if let Some(key) = resume_key {
                 self.ranges.push_front((item, key, to));
             }
             return Ok(true);
         }
         if self.after >= self.last {
-            self.is_there()?;
+            self.check_shard_intact()?;
             return Ok(false);
         }
-        let read = core.log()?.entries(self.handle.id, self.after, CHUNK_BYTES);
-        self.is_there()?;
-        let entries = read?.ok_or_else(|| Error::corrupt("the log was trimmed under a snapshot"))?;
+        let result = core.wal()?.entries(self.handle.id, self.after, CHUNK_BYTES);
+        self.check_shard_intact()?;
+        let entries = result?.ok_or_else(|| Error::corrupt("WAL was trimmed during a snapshot"))?;
         for entry in entries.iter().take_while(|entry| entry.seq <= self.last) {
             let mut key = Vec::new();
-            let out = &mut Out::new(&mut key);
+            let out = &mut Writer::new(&mut key);
             out.u64(entry.seq.0);
             out.u64(entry.epoch.0);
-            put(&mut self.buffer, Item::Entry, &key, &entry.payload);
+            encode_item(&mut self.buffer, ItemKind::Entry, &key, &entry.payload);
         }
         match entries.last() {
             Some(last) => self.after = last.seq,
-            None => return Err(Error::corrupt("committed entries are not in the log")),
+            None => return Err(Error::corrupt("committed entries are missing from the WAL")),
         }
         Ok(true)
     }
 }
 
-impl Iterator for Sending {
+impl Iterator for SnapshotSender {
     type Item = Result<Vec<u8>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.buffer.len() < CHUNK_BYTES {
-            match self.fill() {
+            match self.fill_buffer() {
                 Ok(true) => {}
                 Ok(false) if self.buffer.is_empty() => return None,
                 Ok(false) => return Some(Ok(std::mem::take(&mut self.buffer))),

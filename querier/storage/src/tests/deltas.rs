@@ -1,11 +1,11 @@
 //! Tests of increments (OTLP delta temporality). Each is counted exactly once, in any arrival order.
 
-use tricord_model::{BucketSpan, FloatHistogram, Value};
+use tricord_model::{BucketSpan, FloatHistogram, SampleValue};
 
 use super::*;
 
 /// Builds a batch with increments of one series, each given as start, end and value.
-fn delta(points: &[(i64, i64, f64)]) -> Batch {
+fn delta_batch(points: &[(i64, i64, f64)]) -> Batch {
     let sample =
         |(start_ms, t_ms, v): &(i64, i64, f64)| Sample { start_ms: *start_ms, ..Sample::float(*t_ms, *v) };
     let samples = points.iter().map(sample).collect();
@@ -13,23 +13,23 @@ fn delta(points: &[(i64, i64, f64)]) -> Batch {
 }
 
 #[test]
-fn increments_are_added_up_once_even_over_a_restart() {
-    let mut node = Node::new();
+fn running_total_survives_restart() {
+    let mut node = TestNode::new();
     node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
-    node.write(0, delta(&[(T0, T0 + 10, 1.0), (T0 + 10, T0 + 20, 2.0)]));
-    assert_eq!(node.write(0, delta(&[(T0 + 10, T0 + 20, 2.0)])).duplicates, 1);
+    node.write(0, delta_batch(&[(T0, T0 + 10, 1.0), (T0 + 10, T0 + 20, 2.0)]));
+    assert_eq!(node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 2.0)])).duplicates, 1);
     for round in 0..4 {
         node.reopen();
         let t_ms = T0 + 30 + round * 10;
-        node.write(0, delta(&[(t_ms - 10, t_ms, 4.0)]));
+        node.write(0, delta_batch(&[(t_ms - 10, t_ms, 4.0)]));
         if round % 2 == 0 {
             node.store().flush().unwrap();
         }
         if round == 2 {
-            node.store().maintain(NOW).unwrap();
+            node.store().maintain(NOW_MS).unwrap();
         }
     }
-    let found = node.all();
+    let found = node.all_samples();
     let expected =
         [(T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0), (T0 + 40, 11.0), (T0 + 50, 15.0), (T0 + 60, 19.0)];
     assert_eq!(floats(&found[&labels("d", 1)]), expected);
@@ -37,10 +37,10 @@ fn increments_are_added_up_once_even_over_a_restart() {
 }
 
 #[test]
-fn late_and_repeated_increments_count_once_over_restarts() {
-    let mut node = Node::new();
+fn late_and_duplicate_increments_count_once_across_restarts() {
+    let mut node = TestNode::new();
     node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
-    let at = |step: i64| (T0 + step * 10, T0 + step * 10 + 10, step as f64);
+    let increment = |step: i64| (T0 + step * 10, T0 + step * 10 + 10, step as f64);
     // Simulate ten senders that share a queue and reorder batches. Some rejected batches are retried much
     // later.
     let mut order: Vec<i64> = (1..=200).filter(|step| ![7, 8, 50].contains(step)).collect();
@@ -48,7 +48,7 @@ fn late_and_repeated_increments_count_once_over_restarts() {
     order.extend([8, 50, 7, 120, 200]);
     let (mut sent, mut last) = (std::collections::BTreeSet::new(), 0.0);
     for (round, step) in order.into_iter().enumerate() {
-        let counts = node.write(0, delta(&[at(step)]));
+        let counts = node.write(0, delta_batch(&[increment(step)]));
         let is_new = sent.insert(step);
         assert_eq!((counts.samples, counts.duplicates), (u64::from(is_new), u64::from(!is_new)), "{step}");
         assert_eq!(counts.rejected_samples, 0, "{:?}", counts.reasons);
@@ -57,14 +57,14 @@ fn late_and_repeated_increments_count_once_over_restarts() {
             40 => drop(node.store().flush().unwrap()),
             59 => {
                 node.store().flush().unwrap();
-                node.store().maintain(NOW).unwrap();
+                node.store().maintain(NOW_MS).unwrap();
                 node.reopen();
             }
             _ => {}
         }
     }
-    for (_, total) in floats(&node.all()[&labels("d", 1)]) {
-        assert!(total >= last, "totals never fall: {total} follows {last}");
+    for (_, total) in floats(&node.all_samples()[&labels("d", 1)]) {
+        assert!(total >= last, "totals must not decrease: {total} follows {last}");
         last = total;
     }
     assert_eq!(last, sent.iter().sum::<i64>() as f64);
@@ -73,46 +73,55 @@ fn late_and_repeated_increments_count_once_over_restarts() {
 
 /// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
-fn a_new_epoch_of_the_same_primary_goes_on_with_the_total() {
-    let node = Node::new();
+fn running_total_continues_in_new_epoch() {
+    let node = TestNode::new();
     let (store, shard) = (node.store(), ShardId(0));
     let mut entries = Vec::new();
     for (seq, value) in [(1, 1.0), (2, 2.0), (3, 4.0)] {
         store.store_epoch(shard, Epoch(seq)).unwrap();
         let t_ms = T0 + seq as i64 * 10;
-        let validated = validate(store, shard, &Tenant::default(), &delta(&[(t_ms - 10, t_ms, value)]), NOW);
-        entries.push(Entry { shard, seq: Seq(seq), epoch: Epoch(seq), payload: validated.unwrap().payload });
+        let validated =
+            validate(store, shard, &Tenant::default(), &delta_batch(&[(t_ms - 10, t_ms, value)]), NOW_MS);
+        entries.push(WalEntry {
+            shard,
+            seq: Seq(seq),
+            epoch: Epoch(seq),
+            payload: validated.unwrap().payload,
+        });
     }
     store.append(entries).blocking_recv().unwrap().unwrap();
-    assert_eq!(floats(&node.all()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0)]);
+    assert_eq!(
+        floats(&node.all_samples()[&labels("d", 1)]),
+        [(T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0)]
+    );
 }
 
 #[test]
-fn a_stale_marker_does_not_hide_what_came_late() {
-    let node = Node::new();
-    node.write(0, delta(&[(T0, T0 + 10, 1.0), (T0 + 20, T0 + 30, 2.0)]));
-    node.write(0, delta(&[(T0 + 10, T0 + 20, 4.0), (0, T0 + 40, tricord_model::STALE_NAN)]));
-    let found = floats(&node.all()[&labels("d", 1)]);
+fn stale_marker_does_not_hide_late_increment() {
+    let node = TestNode::new();
+    node.write(0, delta_batch(&[(T0, T0 + 10, 1.0), (T0 + 20, T0 + 30, 2.0)]));
+    node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0), (0, T0 + 40, tricord_model::STALE_NAN)]));
+    let found = floats(&node.all_samples()[&labels("d", 1)]);
     assert_eq!(found[..3], [(T0 + 10, 1.0), (T0 + 30, 3.0), (T0 + 31, 7.0)]);
     assert_eq!((found.len(), found[3].0), (4, T0 + 40));
 }
 
 #[test]
-fn what_cannot_count_is_refused_with_words() {
-    let node = Node::new();
-    node.write(0, delta(&[(T0, T0 + 10, 1.0)]));
-    let counts = node.write(0, delta(&[(T0, T0 + 10, 2.0)]));
+fn rejects_conflicting_increment_with_reason() {
+    let node = TestNode::new();
+    node.write(0, delta_batch(&[(T0, T0 + 10, 1.0)]));
+    let counts = node.write(0, delta_batch(&[(T0, T0 + 10, 2.0)]));
     assert_eq!((counts.samples, counts.duplicates, counts.rejected_samples), (0, 0, 1));
     assert!(counts.reasons[0].contains("service.instance.id"), "{:?}", counts.reasons);
 }
 
 #[test]
-fn histograms_keep_their_total_when_their_resolution_changes() {
-    let mut node = Node::new();
+fn histogram_total_survives_schema_change() {
+    let mut node = TestNode::new();
     let histogram = |schema: i32, t_ms: i64, offset: i32, buckets: &[f64]| Sample {
         t_ms,
         start_ms: t_ms - 10,
-        value: Value::Histogram(Arc::new(FloatHistogram {
+        value: SampleValue::Histogram(Arc::new(FloatHistogram {
             schema,
             count: buckets.iter().sum(),
             zero_threshold: 1e-128,
@@ -121,27 +130,27 @@ fn histograms_keep_their_total_when_their_resolution_changes() {
             ..FloatHistogram::default()
         })),
     };
-    let write = |node: &Node, sample: Sample| {
+    let write = |node: &TestNode, sample: Sample| {
         node.write(0, batch(vec![SeriesBatch { samples: vec![sample], delta: true, ..series("h", 1, &[]) }]))
     };
     write(&node, histogram(1, T0 + 10, 1, &[1.0, 2.0]));
     write(&node, histogram(0, T0 + 20, 2, &[4.0]));
     node.reopen();
     write(&node, histogram(1, T0 + 30, 3, &[8.0]));
-    let found = &node.all()[&labels("h", 1)];
-    let Value::Histogram(last) = &found[2].value else { panic!("a histogram was expected") };
+    let found = &node.all_samples()[&labels("h", 1)];
+    let SampleValue::Histogram(last) = &found[2].value else { panic!("expected a histogram") };
     assert_eq!((last.schema, last.count, &last.positive_buckets), (0, 15.0, &vec![3.0, 12.0]));
-    assert!(found.iter().all(|sample| sample.start_ms == T0), "one total from the beginning");
+    assert!(found.iter().all(|sample| sample.start_ms == T0), "the total must keep its start timestamp");
 }
 
 #[test]
-fn rows_of_older_builds_are_read() {
+fn decodes_legacy_delta_row() {
     let mut row = vec![1];
     let total = Sample { start_ms: T0, ..Sample::float(T0 + 30, 6.0) };
     tricord_model::encode_samples(&[total], &mut tricord_model::codec::Writer::new(&mut row));
     let state = crate::shard::state::read_delta(&row).unwrap();
-    assert_eq!((state.start_ms, state.end_ms, state.total), (T0, T0 + 30, Value::Float(6.0)));
-    let find = |start_ms, t_ms| state.counted.find(&Sample { start_ms, ..Sample::float(t_ms, 1.0) });
-    assert_eq!(find(T0 + 10, T0 + 20), crate::metrics::intervals::Known::Counted);
-    assert_eq!(find(T0 + 30, T0 + 40), crate::metrics::intervals::Known::No);
+    assert_eq!((state.start_ms, state.end_ms, state.total), (T0, T0 + 30, SampleValue::Float(6.0)));
+    let find = |start_ms, t_ms| state.counted.status(&Sample { start_ms, ..Sample::float(t_ms, 1.0) });
+    assert_eq!(find(T0 + 10, T0 + 20), crate::metrics::intervals::IntervalStatus::Counted);
+    assert_eq!(find(T0 + 30, T0 + 40), crate::metrics::intervals::IntervalStatus::New);
 }

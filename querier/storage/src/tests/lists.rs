@@ -8,12 +8,12 @@ use tricord_model::MatchOp;
 use super::*;
 
 /// The number of series per window and shard.
-const SERIES: u32 = 900;
+const SERIES_COUNT: u32 = 900;
 
 /// Returns the labels of series `n`. Some series have a label that sorts before `__name__`, some have no
 /// name, and most have a unique label value.
 fn label_set(shard: u32, window: i64, n: u32) -> Labels {
-    let own = format!("pod-{window}-{shard}-{n}");
+    let pod = format!("pod-{window}-{shard}-{n}");
     let (shard, few) = (shard.to_string(), (n % 7).to_string());
     let mut pairs = vec![("job", shard.as_str()), ("few", few.as_str())];
     if n % 11 != 3 {
@@ -23,43 +23,43 @@ fn label_set(shard: u32, window: i64, n: u32) -> Labels {
         pairs.push(("Zone", if n.is_multiple_of(3) { "a" } else { "b" }));
     }
     // A third of the series exist in every window.
-    let of_all = format!("quiet-{n}");
-    pairs.push(if n.is_multiple_of(3) { ("quiet", of_all.as_str()) } else { ("pod", own.as_str()) });
+    let long_lived = format!("quiet-{n}");
+    pairs.push(if n.is_multiple_of(3) { ("quiet", long_lived.as_str()) } else { ("pod", pod.as_str()) });
     Labels::from_pairs(pairs)
 }
 
 /// Returns a node with compacted, flushed and in-memory windows and a delete, together with the expected
 /// label sets.
-fn filled() -> (Node, BTreeSet<Labels>) {
-    let node = Node::with(|config| {
-        config.retention = Retention::keeping(None);
-        config.merge_windows = vec![2, 4];
+fn populated_node() -> (TestNode, BTreeSet<Labels>) {
+    let node = TestNode::with_config(|config| {
+        config.retention = RetentionPolicy::with_period_ms(None);
+        config.compaction_windows = vec![2, 4];
     });
     let mut all = BTreeSet::new();
     for window in -3i64..1 {
         for shard in 0..3 {
-            let t_ms = T0 + window * WINDOW;
-            let of = |n| SeriesBatch {
+            let t_ms = T0 + window * WINDOW_MS;
+            let make_series = |n| SeriesBatch {
                 labels: label_set(shard, window, n),
                 samples: [Sample::float(t_ms, 1.0)].into_iter().collect(),
                 ..SeriesBatch::default()
             };
-            node.write(shard, batch((0..SERIES).map(of).collect()));
-            all.extend((0..SERIES).map(|n| label_set(shard, window, n)));
+            node.write(shard, batch((0..SERIES_COUNT).map(make_series).collect()));
+            all.extend((0..SERIES_COUNT).map(|n| label_set(shard, window, n)));
         }
         if window == -2 {
             node.store().flush().unwrap();
-            node.store().merge(NOW, true, &|_| true).unwrap();
+            node.store().merge(NOW_MS, true, &|_| true).unwrap();
         } else if window == -1 {
             node.store().flush().unwrap();
         }
     }
     let few = Matcher::equal("few", "5");
-    let deletion = Deletion {
+    let deletion = DeletionSpec {
         selectors: vec![vec![few.clone()]],
         start_ms: i64::MIN,
         end_ms: i64::MAX,
-        ..Deletion::default()
+        ..DeletionSpec::default()
     };
     node.delete(1, &deletion);
     all.retain(|labels| labels.get("job") != Some("1") || labels.get("few") != Some("5"));
@@ -67,34 +67,34 @@ fn filled() -> (Node, BTreeSet<Labels>) {
 }
 
 fn selections() -> Vec<Vec<Vec<Matcher>>> {
-    let with = |name: &str, op, value: &str| Matcher::new(name, op, value).unwrap();
+    let matcher = |name: &str, op, value: &str| Matcher::new(name, op, value).unwrap();
     vec![
         vec![],
         vec![vec![Matcher::equal("__name__", "odd")]],
         vec![vec![Matcher::equal("__name__", "")]],
-        vec![vec![with("__name__", MatchOp::Regex, ".+")]],
-        vec![vec![with("pod", MatchOp::NotEqual, "")]],
+        vec![vec![matcher("__name__", MatchOp::Regex, ".+")]],
+        vec![vec![matcher("pod", MatchOp::NotEqual, "")]],
         vec![
             vec![Matcher::equal("job", "2"), Matcher::equal("few", "4")],
-            vec![with("Zone", MatchOp::Regex, "a|c")],
+            vec![matcher("Zone", MatchOp::Regex, "a|c")],
         ],
         vec![vec![Matcher::equal("quiet", "quiet-33")]],
         vec![vec![Matcher::equal("job", "none")]],
     ]
 }
 
-fn check(node: &Node, all: &BTreeSet<Labels>) {
+fn check(node: &TestNode, all: &BTreeSet<Labels>) {
     let (reader, range) = (node.reader(), (i64::MIN, i64::MAX));
     for matchers in selections() {
         let matches = |labels: &Labels| {
-            let of = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
-            matchers.is_empty() || matchers.iter().any(|all| all.iter().all(of))
+            let is_match = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
+            matchers.is_empty() || matchers.iter().any(|all| all.iter().all(is_match))
         };
         let expected: Vec<Labels> = all.iter().filter(|labels| matches(labels)).cloned().collect();
         for limit in [0, 1, 700, 100_000] {
-            let first = if limit == 0 { expected.len() } else { expected.len().min(limit as usize) };
+            let expected_len = if limit == 0 { expected.len() } else { expected.len().min(limit as usize) };
             let found = reader.series(&matchers, range, limit, None).unwrap();
-            assert!(found == expected[..first], "{matchers:?}, limit {limit}");
+            assert!(found == expected[..expected_len], "{matchers:?}, limit {limit}");
         }
         if let Some(until) = expected.get(expected.len() / 2) {
             let found = reader.series(&matchers, range, 0, Some(until)).unwrap();
@@ -120,13 +120,13 @@ fn check(node: &Node, all: &BTreeSet<Labels>) {
 }
 
 #[test]
-fn lists_are_those_of_all_series_wherever_they_are() {
-    let (mut node, all) = filled();
+fn label_queries_match_naive_model_in_every_storage_state() {
+    let (mut node, all) = populated_node();
     check(&node, &all);
     check(&node, &all);
     node.store().flush().unwrap();
     check(&node, &all);
-    node.store().merge(NOW, true, &|_| true).unwrap();
+    node.store().merge(NOW_MS, true, &|_| true).unwrap();
     check(&node, &all);
     node.reopen();
     check(&node, &all);

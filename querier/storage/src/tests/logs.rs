@@ -4,50 +4,56 @@
 use std::collections::BTreeMap;
 
 use tricord_model::logs::LogsWriter;
-use tricord_model::{HumanDuration, LogRetention, LogRow, PastLogs, RetentionSettings};
+use tricord_model::{ExpiredLogs, HumanDuration, LogRetention, LogRow, RetentionSettings};
 
-use super::merges::{DAY, LATER};
+use super::merges::{DAY_START_MS, LATER_MS};
 use super::*;
-use crate::events::Needle;
-use crate::logs::{Beside, LogsNeedle, LogsQuery, LogsVisitor};
+use crate::events::FilterProbe;
+use crate::logs::{LogsQuery, LogsVisitor, RecordInfo, RequiredStrings};
 
-const NS: i64 = 1_000_000;
-const DAY_MS: i64 = 48 * WINDOW;
+const NANOS_PER_MS: i64 = 1_000_000;
+const DAY_MS: i64 = 48 * WINDOW_MS;
 
 /// The `app` label of the stream, the timestamp in milliseconds, and the log line.
-pub(super) type Record = (&'static str, i64, String);
+pub(super) type TestLogRecord = (&'static str, i64, String);
 
 /// Encodes log records as an ingester does. Each record also has its line as structured metadata.
-fn encoded(records: &[Record]) -> Vec<u8> {
+fn encode_batch(records: &[TestLogRecord]) -> Vec<u8> {
     let mut chunk = LogsWriter::new();
     for (app, time_ms, line) in records {
-        let row = LogRow { time_ns: time_ms * NS, line, metadata: &[("copy", line)] };
+        let row = LogRow { time_ns: time_ms * NANOS_PER_MS, line, metadata: &[("copy", line)] };
         chunk.push(&[("app", app), ("job", "test")], &row);
     }
     let mut batch = tricord_model::BatchWriter::default();
-    batch.logs(&chunk.finish());
+    batch.push_log_chunk(&chunk.finish());
     batch.finish()
 }
 
-impl Node {
+impl TestNode {
     /// Validates, appends and commits log records.
-    pub(super) fn log(&self, shard: u32, records: &[Record]) -> Counts {
-        self.log_at(shard, records, LATER)
+    pub(super) fn write_logs(&self, shard: u32, records: &[TestLogRecord]) -> WriteCounts {
+        self.write_logs_at(shard, records, LATER_MS)
     }
 
-    fn log_at(&self, shard: u32, records: &[Record], now_ms: i64) -> Counts {
-        self.log_as(&Tenant::default(), shard, records, now_ms)
+    fn write_logs_at(&self, shard: u32, records: &[TestLogRecord], now_ms: i64) -> WriteCounts {
+        self.write_logs_as(&Tenant::default(), shard, records, now_ms)
     }
 
-    fn log_as(&self, tenant: &Tenant, shard: u32, records: &[Record], now_ms: i64) -> Counts {
+    fn write_logs_as(
+        &self,
+        tenant: &Tenant,
+        shard: u32,
+        records: &[TestLogRecord],
+        now_ms: i64,
+    ) -> WriteCounts {
         let (store, shard) = (self.store(), ShardId(shard));
         store.store_epoch(shard, Epoch(1)).unwrap();
-        let batch = encoded(records);
+        let batch = encode_batch(records);
         let view = BatchView::read(&batch).unwrap();
         let validated = store.validate(shard, tenant, view, now_ms).unwrap();
         if !validated.is_empty {
             let seq = store.position(shard).seq.next();
-            let entry = Entry { shard, seq, epoch: Epoch(1), payload: validated.payload };
+            let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
             store.append(vec![entry]).blocking_recv().unwrap().unwrap();
             store.commit(shard, seq);
         }
@@ -62,70 +68,70 @@ impl Node {
         }
     }
 
-    fn logged(&self, query: &LogsQuery) -> Vec<Record> {
+    fn query_logs(&self, query: &LogsQuery) -> Vec<TestLogRecord> {
         read(&self.reader(), query).unwrap()
     }
 }
 
 /// Returns the matching records sorted by stream, timestamp and arrival order.
-fn read(reader: &Reader, query: &LogsQuery) -> Result<Vec<Record>, Error> {
-    let mut found = Found::default();
+fn read(reader: &StoreReader, query: &LogsQuery) -> Result<Vec<TestLogRecord>, Error> {
+    let mut found = CollectedRecords::default();
     reader.scan_logs(query, &mut found)?;
-    found.records.sort_by_key(|(place, _)| *place);
+    found.records.sort_by_key(|(sort_key, _)| *sort_key);
     Ok(found.records.into_iter().map(|(_, record)| record).collect())
 }
 
 /// Returns all records in the same order as [`read`].
-pub(super) fn read_all(reader: &Reader) -> Result<Vec<Record>, Error> {
-    read(reader, &everything())
+pub(super) fn read_all(reader: &StoreReader) -> Result<Vec<TestLogRecord>, Error> {
+    read(reader, &match_all_query())
 }
 
 /// A visitor that collects records with their sort key: stream, timestamp and arrival order.
 #[derive(Default)]
-struct Found {
+struct CollectedRecords {
     app: &'static str,
-    records: Vec<((&'static str, i64, u64), Record)>,
+    records: Vec<((&'static str, i64, u64), TestLogRecord)>,
 }
 
-impl LogsVisitor for Found {
-    fn stream(&mut self, labels: &Labels) {
+impl LogsVisitor for CollectedRecords {
+    fn start_stream(&mut self, labels: &Labels) {
         let app = labels.get("app").unwrap();
         self.app = ["a", "b", "c"].into_iter().find(|known| *known == app).unwrap();
     }
 
-    fn row(&mut self, row: &LogRow<'_>, Beside { order, .. }: Beside) -> Result<(), Error> {
+    fn visit_row(&mut self, row: &LogRow<'_>, RecordInfo { order, .. }: RecordInfo) -> Result<(), Error> {
         assert_eq!(row.metadata, [("copy", row.line)]);
-        let time_ms = row.time_ns / NS;
+        let time_ms = row.time_ns / NANOS_PER_MS;
         self.records.push(((self.app, time_ms, order), (self.app, time_ms, row.line.to_owned())));
         Ok(())
     }
 }
 
-fn everything() -> LogsQuery {
+fn match_all_query() -> LogsQuery {
     LogsQuery { start_ns: i64::MIN, end_ns: i64::MAX, ..LogsQuery::default() }
 }
 
-fn named(text: &str) -> LogsNeedle {
-    LogsNeedle { any: vec![Needle::new(text, false)], is_in_labels: Arc::new(|_| false) }
+fn required_string(text: &str) -> RequiredStrings {
+    RequiredStrings { any_of: vec![FilterProbe::new(text, false)], is_in_labels: Arc::new(|_| false) }
 }
 
-fn sorted(mut records: Vec<Record>) -> Vec<Record> {
+fn sorted(mut records: Vec<TestLogRecord>) -> Vec<TestLogRecord> {
     records.sort_by_key(|(app, time_ms, _)| (*app, *time_ms));
     records
 }
 
 #[test]
-fn records_stay_where_they_are_asked_for_from_arrival_to_merge() {
-    let mut node = Node::new();
+fn records_are_readable_from_head_through_compaction() {
+    let mut node = TestNode::new();
     let mut all = Vec::new();
     for window in 0..14 {
-        let start_ms = DAY + window * WINDOW;
+        let start_ms = DAY_START_MS + window * WINDOW_MS;
         let record =
             |app, after_ms: i64| (app, start_ms + after_ms, format!("request {window}-{after_ms} took 5ms"));
         // The last record belongs to the next window and arrives early.
         let records =
-            vec![record("b", 7), record("a", 9), record("a", 8), record("a", 9), record("b", WINDOW + 1)];
-        let counts = node.log((window % 2) as u32, &records);
+            vec![record("b", 7), record("a", 9), record("a", 8), record("a", 9), record("b", WINDOW_MS + 1)];
+        let counts = node.write_logs((window % 2) as u32, &records);
         assert_eq!((counts.logs, counts.rejected_logs), (5, 0), "equal records are all stored");
         all.extend(records);
         if window % 3 == 0 {
@@ -133,25 +139,28 @@ fn records_stay_where_they_are_asked_for_from_arrival_to_merge() {
         }
     }
     let all = sorted(all);
-    assert_eq!(node.logged(&everything()), all);
+    assert_eq!(node.query_logs(&match_all_query()), all);
     node.reopen();
-    assert_eq!(node.logged(&everything()), all, "after a restart");
+    assert_eq!(node.query_logs(&match_all_query()), all, "after a restart");
     node.commit_all();
     node.store().flush().unwrap();
-    assert_eq!(node.logged(&everything()), all, "in files alone");
-    let report = node.store().merge(LATER, false, &|_| true).unwrap();
+    assert_eq!(node.query_logs(&match_all_query()), all, "flushed");
+    let report = node.store().merge(LATER_MS, false, &|_| true).unwrap();
     assert!(report.windows > 0);
-    assert_eq!(node.logged(&everything()), all, "merged");
+    assert_eq!(node.query_logs(&match_all_query()), all, "compacted");
     node.reopen();
-    assert_eq!(node.logged(&everything()), all);
-    let some = LogsQuery {
+    assert_eq!(node.query_logs(&match_all_query()), all);
+    let narrow_query = LogsQuery {
         matchers: vec![vec![Matcher::equal("app", "a")]],
-        start_ns: (DAY + WINDOW) * NS,
-        end_ns: (DAY + WINDOW + 9) * NS,
+        start_ns: (DAY_START_MS + WINDOW_MS) * NANOS_PER_MS,
+        end_ns: (DAY_START_MS + WINDOW_MS + 9) * NANOS_PER_MS,
         ..LogsQuery::default()
     };
-    assert_eq!(node.logged(&some), [("a", DAY + WINDOW + 8, "request 1-8 took 5ms".to_owned())]);
-    let counts = node.reader().log_streams(&some).unwrap();
+    assert_eq!(
+        node.query_logs(&narrow_query),
+        [("a", DAY_START_MS + WINDOW_MS + 8, "request 1-8 took 5ms".to_owned())]
+    );
+    let counts = node.reader().log_streams(&narrow_query).unwrap();
     assert_eq!(counts.values().map(|counts| counts.records).collect::<Vec<_>>(), [1]);
     node.store().close();
     let checked = check(&node.config.dir, &|_| {}).unwrap();
@@ -159,137 +168,147 @@ fn records_stay_where_they_are_asked_for_from_arrival_to_merge() {
 }
 
 #[test]
-fn a_repeated_request_counts_once() {
-    let mut node = Node::new();
-    let records: Vec<Record> = vec![("a", DAY, "x".to_owned()), ("b", DAY + 1, "y".to_owned())];
-    assert_eq!(node.log(0, &records).duplicates, 0);
-    let again = node.log(0, &records);
-    assert_eq!((again.logs, again.duplicates), (0, 2));
+fn deduplicates_retried_request() {
+    let mut node = TestNode::new();
+    let records: Vec<TestLogRecord> =
+        vec![("a", DAY_START_MS, "x".to_owned()), ("b", DAY_START_MS + 1, "y".to_owned())];
+    assert_eq!(node.write_logs(0, &records).duplicates, 0);
+    let retry = node.write_logs(0, &records);
+    assert_eq!((retry.logs, retry.duplicates), (0, 2));
     node.reopen();
-    assert_eq!(node.log(0, &records).duplicates, 2, "what is in the log is remembered");
+    assert_eq!(node.write_logs(0, &records).duplicates, 2, "replay restores the deduplication hashes");
     let mut more = records.clone();
-    more.push(("c", DAY + 2, "z".to_owned()));
-    let counts = node.log(0, &more);
-    assert_eq!((counts.logs, counts.duplicates), (1, 2), "streams that are new are taken");
-    assert_eq!(node.logged(&everything()), more);
+    more.push(("c", DAY_START_MS + 2, "z".to_owned()));
+    let counts = node.write_logs(0, &more);
+    assert_eq!((counts.logs, counts.duplicates), (1, 2), "new streams are accepted");
+    assert_eq!(node.query_logs(&match_all_query()), more);
 }
 
 #[test]
-fn a_repeated_request_counts_once_where_nothing_is_left_of_the_log() {
-    let (mut node, mut other) = (Node::new(), Node::new());
-    let request =
-        |n: i64| -> Vec<Record> { vec![("a", DAY + n, format!("x {n}")), ("b", DAY + n, "y".into())] };
-    (0..3).for_each(|n| drop(node.log(0, &request(n))));
+fn deduplication_survives_flush_and_snapshot() {
+    let (mut node, mut other) = (TestNode::new(), TestNode::new());
+    let request = |n: i64| -> Vec<TestLogRecord> {
+        vec![("a", DAY_START_MS + n, format!("x {n}")), ("b", DAY_START_MS + n, "y".into())]
+    };
+    (0..3).for_each(|n| drop(node.write_logs(0, &request(n))));
     node.store().flush().unwrap();
-    node.log(0, &request(3));
+    node.write_logs(0, &request(3));
     let (position, mut chunks) = node.store().snapshot(ShardId(0)).unwrap();
     other.store().install(ShardId(0), position, &mut chunks).unwrap();
     drop(chunks);
     for node in [&mut node, &mut other] {
-        let all = node.logged(&everything());
+        let all = node.query_logs(&match_all_query());
         for round in 0..3 {
-            (0..4).for_each(|n| assert_eq!(node.log(0, &request(n)).duplicates, 2, "{n}, round {round}"));
+            (0..4).for_each(|n| {
+                assert_eq!(node.write_logs(0, &request(n)).duplicates, 2, "{n}, round {round}")
+            });
             node.commit_all();
             node.store().flush().unwrap();
             node.reopen();
         }
-        assert_eq!((all.len(), node.logged(&everything())), (8, all));
+        assert_eq!((all.len(), node.query_logs(&match_all_query())), (8, all));
     }
 }
 
 #[test]
-fn what_another_tenant_has_sent_is_no_repetition() {
-    let node = Node::new();
-    let records: Vec<Record> = vec![("a", DAY, "x".to_owned())];
+fn does_not_deduplicate_across_tenants() {
+    let node = TestNode::new();
+    let records: Vec<TestLogRecord> = vec![("a", DAY_START_MS, "x".to_owned())];
     for tenant in ["one", "two"] {
-        let counts = node.log_as(&Tenant::new(tenant).unwrap(), 0, &records, LATER);
+        let counts = node.write_logs_as(&Tenant::new(tenant).unwrap(), 0, &records, LATER_MS);
         assert_eq!((counts.logs, counts.duplicates), (1, 0), "{tenant}");
     }
 }
 
 #[test]
-fn records_beyond_retention_are_refused_and_the_others_kept() {
-    let node = Node::with(|config| config.retention = Retention::keeping(Some(WINDOW)));
-    let records: Vec<Record> = vec![("a", NOW - 2 * WINDOW, "old".to_owned()), ("a", NOW, "new".to_owned())];
-    let counts = node.log_at(0, &records, NOW);
+fn rejects_only_records_outside_retention() {
+    let node =
+        TestNode::with_config(|config| config.retention = RetentionPolicy::with_period_ms(Some(WINDOW_MS)));
+    let records: Vec<TestLogRecord> =
+        vec![("a", NOW_MS - 2 * WINDOW_MS, "old".to_owned()), ("a", NOW_MS, "new".to_owned())];
+    let counts = node.write_logs_at(0, &records, NOW_MS);
     assert_eq!((counts.logs, counts.rejected_logs), (1, 1));
-    assert!(counts.reasons[0].contains("where retention ends"), "{:?}", counts.reasons);
-    assert_eq!(node.logged(&everything()), records[1..]);
+    assert!(counts.reasons[0].contains("outside the retention period"), "{:?}", counts.reasons);
+    assert_eq!(node.query_logs(&match_all_query()), records[1..]);
 }
 
 #[test]
-fn what_a_wrong_clock_has_refused_is_taken_later() {
-    let node = Node::new();
-    let records: Vec<Record> = vec![("a", NOW, "x".to_owned())];
-    let counts = node.log_at(0, &records, NOW - 2 * WINDOW);
+fn retry_of_rejected_request_is_not_a_duplicate() {
+    let node = TestNode::new();
+    let records: Vec<TestLogRecord> = vec![("a", NOW_MS, "x".to_owned())];
+    let counts = node.write_logs_at(0, &records, NOW_MS - 2 * WINDOW_MS);
     assert_eq!((counts.logs, counts.rejected_logs), (0, 1));
-    let counts = node.log_at(0, &records, NOW);
+    let counts = node.write_logs_at(0, &records, NOW_MS);
     assert_eq!((counts.logs, counts.duplicates), (1, 0));
-    assert_eq!(node.logged(&everything()), records);
+    assert_eq!(node.query_logs(&match_all_query()), records);
 }
 
 #[test]
-fn blocks_without_a_text_are_not_read() {
-    let node = Node::new();
+fn skips_blocks_without_search_string() {
+    let node = TestNode::new();
     let id = |n: i64| format!("{:016x}", (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     for window in 0..20 {
-        let lines = (0..50)
-            .map(|n| ("a", DAY + window * WINDOW + n, format!("order {} is paid", id(window * 50 + n))));
-        node.log(0, &lines.collect::<Vec<_>>());
+        let lines = (0..50).map(|n| {
+            ("a", DAY_START_MS + window * WINDOW_MS + n, format!("order {} is paid", id(window * 50 + n)))
+        });
+        node.write_logs(0, &lines.collect::<Vec<_>>());
     }
     node.store().flush().unwrap();
-    let bytes = |needles: Vec<LogsNeedle>, expected: usize| {
-        let (reader, mut found) = (node.reader(), Found::default());
-        reader.scan_logs(&LogsQuery { needles, ..everything() }, &mut found).unwrap();
+    let bytes = |needles: Vec<RequiredStrings>, expected: usize| {
+        let (reader, mut found) = (node.reader(), CollectedRecords::default());
+        reader.scan_logs(&LogsQuery { required_strings: needles, ..match_all_query() }, &mut found).unwrap();
         assert!(found.records.len() >= expected);
         assert_eq!(found.records.len() as u64 + reader.skipped().0, 1000);
         reader.bytes_read()
     };
-    let (whole, one) = (bytes(vec![], 1000), bytes(vec![named(&id(500))], 1));
-    assert!(one * 2 < whole, "{one} of {whole} bytes");
-    assert!(bytes(vec![named("0123456789abcdef")], 0) <= one);
+    let (all_bytes, filtered_bytes) = (bytes(vec![], 1000), bytes(vec![required_string(&id(500))], 1));
+    assert!(filtered_bytes * 2 < all_bytes, "{filtered_bytes} of {all_bytes} bytes");
+    assert!(bytes(vec![required_string("0123456789abcdef")], 0) <= filtered_bytes);
 }
 
 #[test]
-fn the_newest_of_many_streams_are_in_few_blocks() {
-    struct Count(usize);
-    impl LogsVisitor for Count {
-        fn stream(&mut self, _: &Labels) {}
-        fn row(&mut self, _: &LogRow<'_>, _: Beside) -> Result<(), Error> {
+fn newest_records_of_many_streams_share_few_blocks() {
+    struct RowCounter(usize);
+    impl LogsVisitor for RowCounter {
+        fn start_stream(&mut self, _: &Labels) {}
+        fn visit_row(&mut self, _: &LogRow<'_>, _: RecordInfo) -> Result<(), Error> {
             self.0 += 1;
             Ok(())
         }
     }
-    let node = Node::new();
+    let node = TestNode::new();
     let apps: Vec<&'static str> = (0..30).map(|n| &*format!("app{n}").leak()).collect();
     // Use distinct tokens: 4.5 MB of lines and the same amount of metadata.
     let word = |n: usize| format!("{:016x} ", (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     for part in 0..10 {
-        let line = |n: usize| (0..30).map(|at| word(30 * n + at)).collect::<String>();
-        let rows = (900 * part..900 * (part + 1)).map(|n| (apps[n % 30], DAY + n as i64 / 30, line(n)));
-        node.log(0, &rows.collect::<Vec<_>>());
+        let line = |n: usize| (0..30).map(|index| word(30 * n + index)).collect::<String>();
+        let rows =
+            (900 * part..900 * (part + 1)).map(|n| (apps[n % 30], DAY_START_MS + n as i64 / 30, line(n)));
+        node.write_logs(0, &rows.collect::<Vec<_>>());
     }
     node.store().flush().unwrap();
     let read = |start_ms: i64, expected: usize| {
-        let (reader, mut count) = (node.reader(), Count(0));
-        reader.scan_logs(&LogsQuery { start_ns: start_ms * NS, ..everything() }, &mut count).unwrap();
+        let (reader, mut count) = (node.reader(), RowCounter(0));
+        reader
+            .scan_logs(&LogsQuery { start_ns: start_ms * NANOS_PER_MS, ..match_all_query() }, &mut count)
+            .unwrap();
         assert_eq!(count.0, expected);
         reader.bytes_read()
     };
-    let (whole, newest) = (read(DAY, 9000), read(DAY + 290, 300));
-    assert!(3 * newest < 2 * whole, "{newest} of {whole} bytes");
+    let (all_bytes, newest) = (read(DAY_START_MS, 9000), read(DAY_START_MS + 290, 300));
+    assert!(3 * newest < 2 * all_bytes, "{newest} of {all_bytes} bytes");
 }
 
 #[test]
-fn the_newest_come_first_and_a_visitor_that_has_enough_reads_no_more() {
-    struct Newest(BTreeMap<i64, String>, usize);
-    impl LogsVisitor for Newest {
-        fn times(&mut self) -> (i64, i64) {
+fn scan_starts_with_newest_window_and_stops_early() {
+    struct NewestRecords(BTreeMap<i64, String>, usize);
+    impl LogsVisitor for NewestRecords {
+        fn time_range(&mut self) -> (i64, i64) {
             let oldest = self.0.first_key_value().filter(|_| self.0.len() == 3);
             (oldest.map_or(i64::MIN, |(oldest, _)| *oldest), i64::MAX)
         }
-        fn stream(&mut self, _: &Labels) {}
-        fn row(&mut self, row: &LogRow<'_>, _: Beside) -> Result<(), Error> {
+        fn start_stream(&mut self, _: &Labels) {}
+        fn visit_row(&mut self, row: &LogRow<'_>, _: RecordInfo) -> Result<(), Error> {
             self.1 += 1;
             self.0.insert(row.time_ns, row.line.to_owned());
             if self.0.len() > 3 {
@@ -298,93 +317,101 @@ fn the_newest_come_first_and_a_visitor_that_has_enough_reads_no_more() {
             Ok(())
         }
     }
-    let node = Node::new();
+    let node = TestNode::new();
     for window in 0..9 {
-        let lines = (0..10).map(|n| ("a", DAY + window * WINDOW + n, format!("{window} {n}")));
-        node.log(window as u32 % 3, &lines.collect::<Vec<_>>());
+        let lines = (0..10).map(|n| ("a", DAY_START_MS + window * WINDOW_MS + n, format!("{window} {n}")));
+        node.write_logs(window as u32 % 3, &lines.collect::<Vec<_>>());
     }
-    let mut newest = Newest(BTreeMap::new(), 0);
-    node.reader().scan_logs(&everything(), &mut newest).unwrap();
+    let mut newest = NewestRecords(BTreeMap::new(), 0);
+    node.reader().scan_logs(&match_all_query(), &mut newest).unwrap();
     assert_eq!(newest.0.into_values().collect::<Vec<_>>(), ["8 7", "8 8", "8 9"]);
     assert_eq!(newest.1, 10, "other windows are not read");
 }
 
 /// Returns a deletion of the records that match a LogQL query in a time range.
-fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> Deletion {
-    Deletion {
+fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> DeletionSpec {
+    DeletionSpec {
         selectors: vec![vec![Matcher::equal("app", app)]],
         start_ms,
         end_ms,
-        logs: Some(query.to_owned()),
-        ..Deletion::default()
+        log_query: Some(query.to_owned()),
+        ..DeletionSpec::default()
     }
 }
 
 #[test]
 fn equal_records_survive_rewritten_chunks_and_a_flush() {
-    let node = Node::new();
-    let equal: Vec<Record> = vec![("a", DAY, "x".to_owned()); 3];
+    let node = TestNode::new();
+    let equal: Vec<TestLogRecord> = vec![("a", DAY_START_MS, "x".to_owned()); 3];
     // Rejecting the first record rewrites the chunk, and so does deleting the second.
-    let others: Vec<Record> = vec![("a", LATER + DAY_MS, "future".to_owned()), ("a", DAY, "card".to_owned())];
-    let counts = node.log(0, &[others, equal.clone()].concat());
+    let others: Vec<TestLogRecord> =
+        vec![("a", LATER_MS + DAY_MS, "future".to_owned()), ("a", DAY_START_MS, "card".to_owned())];
+    let counts = node.write_logs(0, &[others, equal.clone()].concat());
     assert_eq!((counts.logs, counts.rejected_logs), (4, 1));
-    node.delete(0, &deletion("a", r#"{app="a"} |= "card""#, DAY, DAY + 1));
-    assert_eq!(node.logged(&everything()), equal);
+    node.delete(0, &deletion("a", r#"{app="a"} |= "card""#, DAY_START_MS, DAY_START_MS + 1));
+    assert_eq!(node.query_logs(&match_all_query()), equal);
     node.store().flush().unwrap();
-    assert_eq!(node.logged(&everything()), equal);
+    assert_eq!(node.query_logs(&match_all_query()), equal);
 }
 
 #[test]
-fn deleted_records_are_gone_from_memory_and_disk_and_may_come_again() {
-    let mut node = Node::new();
-    let records = |window: i64| -> Vec<Record> {
-        let start_ms = DAY + window * WINDOW;
+fn delete_removes_existing_records_but_not_later_ones() {
+    let mut node = TestNode::new();
+    let records = |window: i64| -> Vec<TestLogRecord> {
+        let start_ms = DAY_START_MS + window * WINDOW_MS;
         let line = |app, n: i64| (app, start_ms + n, format!("card {n} of {window}"));
         vec![line("a", 1), line("a", 2), line("b", 1), line("b", 2)]
     };
     // The first window is on disk and the second is in memory.
-    node.log(0, &records(0));
+    node.write_logs(0, &records(0));
     node.store().flush().unwrap();
-    node.log(0, &records(1));
-    let secret = deletion("a", r#"{app="a"} |= "card 1""#, DAY, DAY + 2 * WINDOW);
-    assert!(node.reader().has_any(&secret).unwrap());
+    node.write_logs(0, &records(1));
+    let secret = deletion("a", r#"{app="a"} |= "card 1""#, DAY_START_MS, DAY_START_MS + 2 * WINDOW_MS);
+    assert!(node.reader().has_matching_series(&secret).unwrap());
     node.delete(0, &secret);
-    let is_left = |(app, _, line): &Record| *app != "a" || !line.starts_with("card 1");
-    let left: Vec<Record> = sorted([records(0), records(1)].concat().into_iter().filter(is_left).collect());
-    let check = |node: &Node, left: &[Record], when: &str| {
-        assert_eq!(node.logged(&everything()), left, "{when}");
-        let counts = node.reader().log_streams(&everything()).unwrap();
-        assert_eq!(counts.values().map(|counts| counts.records).sum::<u64>(), left.len() as u64, "{when}");
+    let is_retained = |(app, _, line): &TestLogRecord| *app != "a" || !line.starts_with("card 1");
+    let retained: Vec<TestLogRecord> =
+        sorted([records(0), records(1)].concat().into_iter().filter(is_retained).collect());
+    let check = |node: &TestNode, retained: &[TestLogRecord], stage: &str| {
+        assert_eq!(node.query_logs(&match_all_query()), retained, "{stage}");
+        let counts = node.reader().log_streams(&match_all_query()).unwrap();
+        assert_eq!(
+            counts.values().map(|counts| counts.records).sum::<u64>(),
+            retained.len() as u64,
+            "{stage}"
+        );
         // Query all time, one timestamp that the delete affected, and a gap between two records of each
         // stream.
-        for (start_ns, end_ns) in
-            [(i64::MIN, i64::MAX), ((DAY + 1) * NS, (DAY + 1) * NS + 1), ((DAY + 1) * NS + 1, (DAY + 2) * NS)]
-        {
-            let query = LogsQuery { start_ns, end_ns, ..everything() };
+        for (start_ns, end_ns) in [
+            (i64::MIN, i64::MAX),
+            ((DAY_START_MS + 1) * NANOS_PER_MS, (DAY_START_MS + 1) * NANOS_PER_MS + 1),
+            ((DAY_START_MS + 1) * NANOS_PER_MS + 1, (DAY_START_MS + 2) * NANOS_PER_MS),
+        ] {
+            let query = LogsQuery { start_ns, end_ns, ..match_all_query() };
             let counted = node.reader().log_streams(&query).unwrap().into_keys().collect::<Vec<_>>();
-            assert_eq!(node.reader().log_labels(&query).unwrap(), counted, "{when}, {start_ns}..{end_ns}");
+            assert_eq!(node.reader().log_labels(&query).unwrap(), counted, "{stage}, {start_ns}..{end_ns}");
         }
     };
-    check(&node, &left, "at once");
+    check(&node, &retained, "after the delete");
     node.reopen();
-    check(&node, &left, "after a restart");
+    check(&node, &retained, "after a restart");
     node.commit_all();
     node.store().flush().unwrap();
-    check(&node, &left, "written out");
-    let report = node.store().clean(NOW, &|_| true).unwrap();
-    assert!(report.windows > 0 && report.left == 0, "{report:?}");
-    check(&node, &left, "cleaned");
+    check(&node, &retained, "flushed");
+    let report = node.store().clean(NOW_MS, &|_| true).unwrap();
+    assert!(report.windows > 0 && report.pending_deletes == 0, "{report:?}");
+    check(&node, &retained, "cleaned");
     // Records that arrive after the delete are kept.
-    let again: Vec<Record> = vec![("a", DAY + 1, "card 1 is back".to_owned())];
-    node.log(0, &again);
-    let left = sorted([again, left].concat());
-    check(&node, &left, "sent again");
-    assert_eq!(node.all().len(), 0, "no series are touched");
+    let resent: Vec<TestLogRecord> = vec![("a", DAY_START_MS + 1, "card 1 is back".to_owned())];
+    node.write_logs(0, &resent);
+    let retained = sorted([resent, retained].concat());
+    check(&node, &retained, "sent again");
+    assert_eq!(node.all_samples().len(), 0, "no metric series are created");
 }
 
 /// Builds retention settings with a default of 30 days and log rules, each given as a selector and a number
 /// of days.
-fn rules(periods: &[(&str, u64)]) -> Retention {
+fn retention_with_log_rules(periods: &[(&str, u64)]) -> RetentionPolicy {
     let rule = |(selector, days): &(&str, u64)| LogRetention {
         tenant: None,
         selector: (*selector).to_owned(),
@@ -392,21 +419,21 @@ fn rules(periods: &[(&str, u64)]) -> Retention {
     };
     let logs = periods.iter().map(rule).collect();
     let settings = RetentionSettings { logs, ..RetentionSettings::default() };
-    Retention::read(HumanDuration::from_days(30), &settings).unwrap()
+    RetentionPolicy::from_settings(HumanDuration::from_days(30), &settings).unwrap()
 }
 
-const DEBUG: &str = r#"{app="a"} | copy=~"debug.*""#;
+const DEBUG_SELECTOR: &str = r#"{app="a"} | copy=~"debug.*""#;
 
-impl Node {
+impl TestNode {
     /// Returns the records that a query at `now_ms` finds, and checks that the per-stream counts agree.
-    fn logged_at(&self, now_ms: i64) -> Vec<Record> {
+    fn query_logs_at(&self, now_ms: i64) -> Vec<TestLogRecord> {
         let (store, tenant) = (self.store(), Tenant::default());
-        let past = self.config.retention.past_logs(&tenant, now_ms);
-        let reader = store.reader(&store.shards(), &tenant, i64::MIN).without_logs(&past).unwrap();
-        let mut found = Found::default();
-        reader.scan_logs(&everything(), &mut found).unwrap();
-        let counted = reader.log_streams(&everything()).unwrap();
-        assert_eq!(counted.values().map(|of| of.records).sum::<u64>(), found.records.len() as u64);
+        let expired = self.config.retention.expired_logs(&tenant, now_ms);
+        let reader = store.reader(&store.shards(), &tenant, i64::MIN).with_log_retention(&expired).unwrap();
+        let mut found = CollectedRecords::default();
+        reader.scan_logs(&match_all_query(), &mut found).unwrap();
+        let counted = reader.log_streams(&match_all_query()).unwrap();
+        assert_eq!(counted.values().map(|counts| counts.records).sum::<u64>(), found.records.len() as u64);
         sorted(found.records.into_iter().map(|(_, record)| record).collect())
     }
 
@@ -416,92 +443,100 @@ impl Node {
 }
 
 #[test]
-fn records_past_a_rule_are_hidden_at_once_and_leave_the_disk_once() {
-    let mut node = Node::with(|config| config.retention = rules(&[(DEBUG, 1), (r#"{app="b"}"#, 3)]));
-    let all: Vec<Record> = (0..48)
+fn expired_records_are_hidden_immediately_and_purged_once() {
+    let mut node = TestNode::with_config(|config| {
+        config.retention = retention_with_log_rules(&[(DEBUG_SELECTOR, 1), (r#"{app="b"}"#, 3)])
+    });
+    let all: Vec<TestLogRecord> = (0..48)
         .flat_map(|window| {
             [("a", 0, "debug"), ("a", 1, "info"), ("b", 0, "debug"), ("c", 0, "debug")].map(
-                |(app, after_ms, line)| (app, DAY + window * WINDOW + after_ms, format!("{line} {window}")),
+                |(app, after_ms, line)| {
+                    (app, DAY_START_MS + window * WINDOW_MS + after_ms, format!("{line} {window}"))
+                },
             )
         })
         .collect();
-    let left = |now_ms: i64| {
-        let is_left = |(app, time_ms, line): &&Record| match *app {
+    let retained = |now_ms: i64| {
+        let is_retained = |(app, time_ms, line): &&TestLogRecord| match *app {
             "a" if line.starts_with("debug") => *time_ms >= now_ms - DAY_MS,
             "b" => *time_ms >= now_ms - 3 * DAY_MS,
             _ => true,
         };
-        sorted(all.iter().filter(is_left).cloned().collect())
+        sorted(all.iter().filter(is_retained).cloned().collect())
     };
     // Half of the day is on disk and the other half is in memory.
-    node.log_at(0, &all[..96], LATER);
+    node.write_logs_at(0, &all[..96], LATER_MS);
     node.store().flush().unwrap();
-    node.log_at(0, &all[96..], LATER);
-    let midnight = DAY + DAY_MS;
-    for now_ms in [midnight, midnight + 1, midnight + 20 * WINDOW, midnight + 40 * WINDOW, midnight + DAY_MS]
+    node.write_logs_at(0, &all[96..], LATER_MS);
+    let midnight = DAY_START_MS + DAY_MS;
+    for now_ms in
+        [midnight, midnight + 1, midnight + 20 * WINDOW_MS, midnight + 40 * WINDOW_MS, midnight + DAY_MS]
     {
-        assert_eq!(node.logged_at(now_ms), left(now_ms), "at {now_ms}");
+        assert_eq!(node.query_logs_at(now_ms), retained(now_ms), "at {now_ms}");
     }
     node.store().flush().unwrap();
-    assert!(node.store().merge(midnight + 2 * WINDOW, false, &|_| true).unwrap().windows > 0);
-    assert_eq!(node.clean_at(midnight + 20 * WINDOW), 0, "a part of the day is not past");
-    assert_eq!(node.logged_at(midnight + 20 * WINDOW), left(midnight + 20 * WINDOW));
+    assert!(node.store().merge(midnight + 2 * WINDOW_MS, false, &|_| true).unwrap().windows > 0);
+    assert_eq!(node.clean_at(midnight + 20 * WINDOW_MS), 0, "part of the day has not expired");
+    assert_eq!(node.query_logs_at(midnight + 20 * WINDOW_MS), retained(midnight + 20 * WINDOW_MS));
 
     // After the entire day has expired, it is rewritten once for each rule.
-    let (first, second) = (midnight + DAY_MS + WINDOW, midnight + 3 * DAY_MS + WINDOW);
+    let (first, second) = (midnight + DAY_MS + WINDOW_MS, midnight + 3 * DAY_MS + WINDOW_MS);
     assert_eq!([node.clean_at(first - 1), node.clean_at(first), node.clean_at(first)], [0, 1, 0]);
-    let logs = |node: &Node| node.store().class_stats()[0].logs;
+    let logs = |node: &TestNode| node.store().class_stats()[0].logs;
     assert_eq!(logs(&node), 3 * 48);
     node.reopen();
     assert_eq!([node.clean_at(second - 1), node.clean_at(second), node.clean_at(second)], [0, 1, 0]);
-    assert_eq!((logs(&node), node.logged_at(second)), (2 * 48, left(second)));
+    assert_eq!((logs(&node), node.query_logs_at(second)), (2 * 48, retained(second)));
 
     // A late record that has already expired is hidden, and the next cleanup removes it.
-    node.log_at(0, &[("a", DAY + 5, "debug late".to_owned())], LATER);
-    assert_eq!(node.logged_at(second), left(second));
+    node.write_logs_at(0, &[("a", DAY_START_MS + 5, "debug late".to_owned())], LATER_MS);
+    assert_eq!(node.query_logs_at(second), retained(second));
     node.store().flush().unwrap();
-    assert_eq!(node.logged_at(second), left(second));
+    assert_eq!(node.query_logs_at(second), retained(second));
     assert_eq!([node.clean_at(second), node.clean_at(second)], [1, 0]);
-    assert_eq!((logs(&node), node.logged_at(second)), (2 * 48, left(second)));
+    assert_eq!((logs(&node), node.query_logs_at(second)), (2 * 48, retained(second)));
     node.store().close();
     assert_eq!(check(&node.config.dir, &|_| {}).unwrap().findings, []);
 }
 
 #[test]
-fn without_its_rule_what_is_still_on_disk_is_seen_again() {
-    let mut node = Node::with(|config| config.retention = rules(&[(DEBUG, 1)]));
-    let records: Vec<Record> = vec![("a", DAY, "debug".to_owned()), ("a", DAY + 1, "info".to_owned())];
-    node.log(0, &records);
+fn relaxing_rule_reveals_unpurged_records() {
+    let mut node =
+        TestNode::with_config(|config| config.retention = retention_with_log_rules(&[(DEBUG_SELECTOR, 1)]));
+    let records: Vec<TestLogRecord> =
+        vec![("a", DAY_START_MS, "debug".to_owned()), ("a", DAY_START_MS + 1, "info".to_owned())];
+    node.write_logs(0, &records);
     node.store().flush().unwrap();
-    let now_ms = DAY + DAY_MS + WINDOW;
-    assert_eq!(node.logged_at(now_ms), records[1..]);
-    node.config.retention = rules(&[(DEBUG, 2)]);
+    let now_ms = DAY_START_MS + DAY_MS + WINDOW_MS;
+    assert_eq!(node.query_logs_at(now_ms), records[1..]);
+    node.config.retention = retention_with_log_rules(&[(DEBUG_SELECTOR, 2)]);
     node.reopen();
-    assert_eq!(node.logged_at(now_ms), records);
-    assert_eq!(node.clean_at(now_ms + DAY_MS + WINDOW), 1);
-    node.config.retention = rules(&[]);
+    assert_eq!(node.query_logs_at(now_ms), records);
+    assert_eq!(node.clean_at(now_ms + DAY_MS + WINDOW_MS), 1);
+    node.config.retention = retention_with_log_rules(&[]);
     node.reopen();
-    assert_eq!(node.logged_at(now_ms), records[1..], "what was removed is gone");
+    assert_eq!(node.query_logs_at(now_ms), records[1..], "purged records do not return");
 }
 
 #[test]
-fn a_rule_costs_nothing_where_it_has_nothing_to_hide() {
-    let node = Node::with(|config| config.retention = rules(&[(DEBUG, 1)]));
-    let line = |app, n| (app, DAY + n, format!("info {n}"));
-    node.log(0, &(0..500).flat_map(|n| [line("a", n), line("b", n)]).collect::<Vec<_>>());
+fn rule_adds_no_reads_when_it_hides_nothing() {
+    let node =
+        TestNode::with_config(|config| config.retention = retention_with_log_rules(&[(DEBUG_SELECTOR, 1)]));
+    let line = |app, n| (app, DAY_START_MS + n, format!("info {n}"));
+    node.write_logs(0, &(0..500).flat_map(|n| [line("a", n), line("b", n)]).collect::<Vec<_>>());
     node.store().flush().unwrap();
-    let now_ms = DAY + DAY_MS + 2 * WINDOW;
-    let bytes = |app, past: &[PastLogs]| {
-        let reader = node.reader().without_logs(past).unwrap();
+    let now_ms = DAY_START_MS + DAY_MS + 2 * WINDOW_MS;
+    let bytes = |app, expired: &[ExpiredLogs]| {
+        let reader = node.reader().with_log_retention(expired).unwrap();
         let matchers = vec![vec![Matcher::equal("app", app)]];
-        reader.log_streams(&LogsQuery { matchers, ..everything() }).unwrap();
+        reader.log_streams(&LogsQuery { matchers, ..match_all_query() }).unwrap();
         reader.bytes_read()
     };
-    let past = node.config.retention.past_logs(&Tenant::default(), now_ms);
+    let expired = node.config.retention.expired_logs(&Tenant::default(), now_ms);
     // Warm the cache of block headers.
     bytes("b", &[]);
-    assert_eq!(bytes("b", &past), bytes("b", &[]), "another stream");
-    assert!(bytes("a", &past) > bytes("a", &[]), "texts must be looked at");
+    assert_eq!(bytes("b", &expired), bytes("b", &[]), "the rule does not apply to this stream");
+    assert!(bytes("a", &expired) > bytes("a", &[]), "the records must be read to apply the rule");
     assert_eq!(node.clean_at(now_ms), 1);
-    assert!(bytes("a", &past) < bytes("a", &[]) + 100, "it was carried out");
+    assert!(bytes("a", &expired) < bytes("a", &[]) + 100, "cleanup has already applied the rule");
 }

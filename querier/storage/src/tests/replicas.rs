@@ -4,7 +4,7 @@
 use super::*;
 
 /// Copies a shard's entries from one node to another, as replication does.
-fn replicate(from: &Node, to: &Node, shard: u32) {
+fn replicate(from: &TestNode, to: &TestNode, shard: u32) {
     let shard = ShardId(shard);
     loop {
         let after = to.store().position(shard).seq;
@@ -17,61 +17,64 @@ fn replicate(from: &Node, to: &Node, shard: u32) {
     to.store().commit(shard, from.store().committed(shard));
 }
 
-fn fill(node: &Node, shard: u32, rounds: std::ops::Range<i64>) {
+fn fill(node: &TestNode, shard: u32, rounds: std::ops::Range<i64>) {
     for n in rounds {
         let list =
-            (0..5).map(|i| series("a", i, &[(T0 + n * 1000, n as f64), (T0 - WINDOW + n, 0.5)])).collect();
+            (0..5).map(|i| series("a", i, &[(T0 + n * 1000, n as f64), (T0 - WINDOW_MS + n, 0.5)])).collect();
         let spans = vec![span(n as u8, 1, T0 + n)];
         node.write(shard, Batch { series: list, spans, ..Batch::default() });
     }
 }
 
 #[test]
-fn a_follower_equals_its_primary_and_can_take_over() {
-    let (primary, follower) = (Node::new(), Node::new());
+fn follower_matches_primary_and_can_take_over() {
+    let (primary, follower) = (TestNode::new(), TestNode::new());
     primary.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
     fill(&primary, 0, 0..10);
     replicate(&primary, &follower, 0);
-    assert_eq!((follower.all(), follower.spans()), (primary.all(), primary.spans()));
+    assert_eq!((follower.all_samples(), follower.spans()), (primary.all_samples(), primary.spans()));
     // The replicas stay identical even if they flush at different times.
     follower.store().flush().unwrap();
     fill(&primary, 0, 10..20);
     replicate(&primary, &follower, 0);
     primary.store().flush().unwrap();
-    assert_eq!(follower.all(), primary.all());
+    assert_eq!(follower.all_samples(), primary.all_samples());
     follower.store().store_epoch(ShardId(0), Epoch(2)).unwrap();
     fill(&follower, 0, 20..25);
     replicate(&follower, &primary, 0);
-    assert_eq!(follower.all(), primary.all());
+    assert_eq!(follower.all_samples(), primary.all_samples());
     assert_eq!(primary.store().position(ShardId(0)), follower.store().position(ShardId(0)));
 }
 
 #[test]
-fn a_cut_takes_the_tail_away_for_good() {
-    let mut node = Node::new();
+fn truncation_is_durable() {
+    let mut node = TestNode::new();
     fill(&node, 0, 0..5);
-    let expected = (node.all(), node.spans());
-    node.append(0, batch(vec![series("gone", 1, &[(T0, 1.0)]), series("a", 1, &[(T0 + 999, 1.0)])]), NOW);
-    node.append(0, Batch { spans: vec![span(99, 1, T0)], ..Batch::default() }, NOW);
-    assert_eq!(node.all().len(), 6);
-    assert!(matches!(node.store().cut(ShardId(0), Seq(4)), Err(Error::Invalid(_))), "entry 5 is committed");
-    node.store().cut(ShardId(0), Seq(5)).unwrap();
-    assert_eq!((node.all(), node.spans()), expected);
+    let expected = (node.all_samples(), node.spans());
+    node.append(0, batch(vec![series("gone", 1, &[(T0, 1.0)]), series("a", 1, &[(T0 + 999, 1.0)])]), NOW_MS);
+    node.append(0, Batch { spans: vec![span(99, 1, T0)], ..Batch::default() }, NOW_MS);
+    assert_eq!(node.all_samples().len(), 6);
+    assert!(
+        matches!(node.store().truncate(ShardId(0), Seq(4)), Err(Error::Invalid(_))),
+        "entry 5 is committed"
+    );
+    node.store().truncate(ShardId(0), Seq(5)).unwrap();
+    assert_eq!((node.all_samples(), node.spans()), expected);
     assert_eq!(node.store().position(ShardId(0)).seq, Seq(5));
     node.reopen();
-    assert_eq!((node.all(), node.spans()), expected);
+    assert_eq!((node.all_samples(), node.spans()), expected);
     node.write(0, batch(vec![series("new", 1, &[(T0, 7.0)])]));
     node.reopen();
-    assert_eq!(floats(&node.all()[&labels("new", 1)]), [(T0, 7.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("new", 1)]), [(T0, 7.0)]);
 }
 
 #[test]
-fn a_snapshot_makes_an_equal_replica() {
-    let (source, mut joiner) = (Node::new(), Node::new());
+fn snapshot_creates_identical_replica() {
+    let (source, mut joiner) = (TestNode::new(), TestNode::new());
     source.store().store_epoch(ShardId(1), Epoch(3)).unwrap();
     fill(&source, 1, 0..20);
     source.store().flush().unwrap();
-    source.store().maintain(NOW).unwrap();
+    source.store().maintain(NOW_MS).unwrap();
     fill(&source, 1, 20..30);
     // The install replaces the joiner's data for this shard and keeps its other shards.
     fill(&joiner, 1, 5..7);
@@ -87,9 +90,9 @@ fn a_snapshot_makes_an_equal_replica() {
     assert_eq!(joiner.store().position(ShardId(1)), position);
     for _ in 0..2 {
         replicate(&source, &joiner, 1);
-        let mut expected = source.all();
+        let mut expected = source.all_samples();
         expected.insert(labels("own", 1), vec![Sample::float(T0, 1.0)]);
-        assert_eq!(joiner.all(), expected);
+        assert_eq!(joiner.all_samples(), expected);
         assert_eq!(joiner.spans(), source.spans());
         joiner.store().flush().unwrap();
         joiner.reopen();
@@ -100,115 +103,118 @@ fn a_snapshot_makes_an_equal_replica() {
 }
 
 #[test]
-fn a_broken_snapshot_leaves_no_shard() {
-    let (source, mut joiner) = (Node::new(), Node::new());
+fn failed_snapshot_install_leaves_no_shard() {
+    let (source, mut joiner) = (TestNode::new(), TestNode::new());
     fill(&source, 1, 0..20);
     source.store().flush().unwrap();
     fill(&source, 1, 20..22);
     let chunks = || source.store().snapshot(ShardId(1)).unwrap();
-    let (position, whole) = chunks();
-    let bytes: Vec<u8> = whole.flat_map(Result::unwrap).collect();
+    let (position, stream) = chunks();
+    let bytes: Vec<u8> = stream.flat_map(Result::unwrap).collect();
     for len in [0, 1, bytes.len() / 2, bytes.len() - 1] {
-        let mut cut = [Ok(bytes[..len].to_vec())].into_iter();
-        assert!(joiner.store().install(ShardId(1), position, &mut cut).is_err(), "cut at {len}");
+        let mut truncated = [Ok(bytes[..len].to_vec())].into_iter();
+        assert!(
+            joiner.store().install(ShardId(1), position, &mut truncated).is_err(),
+            "truncated to {len} bytes"
+        );
         assert!(!joiner.store().shards().contains(&ShardId(1)));
     }
-    let (position, whole) = chunks();
+    let (position, stream) = chunks();
     let lost = Err(Error::Io("connection lost".into()));
-    let mut failing = whole.take(0).chain([Ok(bytes[..200].to_vec()), lost]);
+    let mut failing = stream.take(0).chain([Ok(bytes[..200].to_vec()), lost]);
     assert!(joiner.store().install(ShardId(1), position, &mut failing).is_err());
     joiner.reopen();
     assert_eq!(joiner.store().shards(), [ShardId(0), ShardId(2)]);
-    let (position, mut whole) = chunks();
-    joiner.store().install(ShardId(1), position, &mut whole).unwrap();
-    assert_eq!(joiner.all(), source.all());
+    let (position, mut stream) = chunks();
+    joiner.store().install(ShardId(1), position, &mut stream).unwrap();
+    assert_eq!(joiner.all_samples(), source.all_samples());
 }
 
 #[test]
-fn a_crash_while_a_snapshot_goes_in_leaves_no_shard() {
-    let (source, mut joiner) = (Node::new(), Node::new());
+fn crash_during_snapshot_install_leaves_no_shard() {
+    let (source, mut joiner) = (TestNode::new(), TestNode::new());
     fill(&source, 1, 0..20);
     source.store().flush().unwrap();
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
     joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
     // Simulate a crash before the last step, which clears the install marker.
     let rocks = &joiner.store().core.rocks;
-    let mut listed = rocks.batch();
-    listed.put(keys::STATE, &keys::row(ShardId(1), keys::Row::Installing), &[1]);
-    rocks.write(listed, true).unwrap();
+    let mut marker = rocks.batch();
+    marker.put(keys::STATE, &keys::row(ShardId(1), keys::StateRowKind::Installing), &[1]);
+    rocks.write(marker, true).unwrap();
     joiner.reopen();
     assert_eq!(joiner.store().shards(), [ShardId(0), ShardId(2)]);
-    assert!(joiner.all().is_empty());
+    assert!(joiner.all_samples().is_empty());
     joiner.reopen();
     assert_eq!(joiner.store().shards(), [ShardId(0), ShardId(2)]);
 }
 
 #[test]
-fn a_dropped_shard_is_gone_and_can_be_made_anew() {
-    let mut node = Node::new();
+fn dropped_shard_can_be_recreated() {
+    let mut node = TestNode::new();
     fill(&node, 0, 0..5);
     fill(&node, 1, 0..5);
     node.store().flush().unwrap();
     fill(&node, 0, 5..8);
     node.store().drop_shard(ShardId(0)).unwrap();
-    let expected = node.all();
+    let expected = node.all_samples();
     assert_eq!(expected.len(), 5);
     node.reopen();
     assert_eq!(node.store().shards(), [ShardId(1), ShardId(2)]);
     node.store().create_shard(ShardId(0)).unwrap();
-    assert_eq!(node.store().position(ShardId(0)), Position::default());
-    assert_eq!(node.all(), expected);
+    assert_eq!(node.store().position(ShardId(0)), WalPosition::default());
+    assert_eq!(node.all_samples(), expected);
     node.write(0, batch(vec![series("new", 1, &[(T0, 7.0)])]));
     node.reopen();
     assert_eq!(node.store().position(ShardId(0)).seq, Seq(1));
-    assert_eq!(node.all().len(), 6);
+    assert_eq!(node.all_samples().len(), 6);
 }
 
 #[test]
-fn epochs_are_kept_and_never_go_back() {
-    let mut node = Node::new();
+fn stored_epoch_is_durable_and_monotonic() {
+    let mut node = TestNode::new();
     node.store().store_epoch(ShardId(0), Epoch(7)).unwrap();
     node.store().store_epoch(ShardId(0), Epoch(5)).unwrap();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
     assert_eq!(node.store().epoch_at(ShardId(0), Seq(1)), Some(Epoch(7)));
     node.reopen();
     assert_eq!(node.store().stored_epoch(ShardId(0)), Epoch(7));
-    assert_eq!(node.store().position(ShardId(0)), Position { seq: Seq(1), epoch: Epoch(7) });
+    assert_eq!(node.store().position(ShardId(0)), WalPosition { seq: Seq(1), epoch: Epoch(7) });
     assert!(matches!(node.store().store_epoch(ShardId(9), Epoch(1)), Err(Error::UnknownShard(_))));
 }
 
 #[test]
-fn a_backup_is_put_in_place_without_the_epochs_of_its_cluster() {
-    let (source, mut other) = (Node::new(), Node::new());
+fn backup_install_discards_source_epochs() {
+    let (source, mut target) = (TestNode::new(), TestNode::new());
     source.store().store_epoch(ShardId(1), Epoch(37)).unwrap();
     fill(&source, 1, 0..20);
     source.store().flush().unwrap();
     fill(&source, 1, 20..30);
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
-    assert_eq!(position, Position { seq: Seq(30), epoch: Epoch(37) });
-    other.store().store_epoch(ShardId(1), Epoch(2)).unwrap();
-    other.store().install_backup(ShardId(1), position.seq, &mut chunks).unwrap();
+    assert_eq!(position, WalPosition { seq: Seq(30), epoch: Epoch(37) });
+    target.store().store_epoch(ShardId(1), Epoch(2)).unwrap();
+    target.store().install_backup(ShardId(1), position.seq, &mut chunks).unwrap();
     drop(chunks);
-    let restored = Position { seq: Seq(30), epoch: Epoch(0) };
-    assert_eq!(other.store().committed(ShardId(1)), restored.seq);
+    let restored = WalPosition { seq: Seq(30), epoch: Epoch(0) };
+    assert_eq!(target.store().committed(ShardId(1)), restored.seq);
     for _ in 0..2 {
-        assert_eq!((other.all(), other.spans()), (source.all(), source.spans()));
-        assert_eq!(other.store().position(ShardId(1)), restored);
-        assert_eq!(other.store().stored_epoch(ShardId(1)), Epoch(2), "what this replica answered under");
-        other.reopen();
+        assert_eq!((target.all_samples(), target.spans()), (source.all_samples(), source.spans()));
+        assert_eq!(target.store().position(ShardId(1)), restored);
+        assert_eq!(target.store().stored_epoch(ShardId(1)), Epoch(2), "the replica keeps its own epoch");
+        target.reopen();
     }
     // The restored shard continues with its own epochs, and a joining replica receives all labels.
     fill(&source, 1, 30..33);
-    fill(&other, 1, 30..33);
-    let mut joiner = Node::new();
-    let (position, mut chunks) = other.store().snapshot(ShardId(1)).unwrap();
-    assert_eq!(position, Position { seq: Seq(33), epoch: Epoch(2) });
+    fill(&target, 1, 30..33);
+    let mut joiner = TestNode::new();
+    let (position, mut chunks) = target.store().snapshot(ShardId(1)).unwrap();
+    assert_eq!(position, WalPosition { seq: Seq(33), epoch: Epoch(2) });
     joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
     drop(chunks);
-    other.store().flush().unwrap();
-    for node in [&mut other, &mut joiner] {
+    target.store().flush().unwrap();
+    for node in [&mut target, &mut joiner] {
         node.reopen();
-        assert_eq!((node.all(), node.spans()), (source.all(), source.spans()));
+        assert_eq!((node.all_samples(), node.spans()), (source.all_samples(), source.spans()));
     }
 
     // A backup that ends before the expected entry leaves no shard.
@@ -218,21 +224,24 @@ fn a_backup_is_put_in_place_without_the_epochs_of_its_cluster() {
 }
 
 #[test]
-fn a_snapshot_of_a_shard_that_goes_away_meanwhile_is_an_error() {
-    for (is_written_out, comes_back) in [(true, false), (true, true), (false, false), (false, true)] {
-        let (source, joiner) = (Node::new(), Node::new());
+fn snapshot_fails_if_shard_is_dropped() {
+    for (is_flushed, is_recreated) in [(true, false), (true, true), (false, false), (false, true)] {
+        let (source, joiner) = (TestNode::new(), TestNode::new());
         fill(&source, 1, 0..20);
-        if is_written_out {
+        if is_flushed {
             source.store().flush().unwrap();
         }
         let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
         source.store().drop_shard(ShardId(1)).unwrap();
-        if comes_back {
+        if is_recreated {
             source.store().create_shard(ShardId(1)).unwrap();
             fill(&source, 1, 0..30);
         }
-        let failed = joiner.store().install(ShardId(1), position, &mut chunks).unwrap_err();
-        assert!(matches!(failed, Error::Removed { .. }), "{failed}");
-        assert!(chunks.next().is_some_and(|chunk| chunk.is_err()), "it does not end as if it were whole");
+        let error = joiner.store().install(ShardId(1), position, &mut chunks).unwrap_err();
+        assert!(matches!(error, Error::Removed { .. }), "{error}");
+        assert!(
+            chunks.next().is_some_and(|chunk| chunk.is_err()),
+            "the stream must not end as if it were complete"
+        );
     }
 }

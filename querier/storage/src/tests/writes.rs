@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tricord_model::{
-    Exemplar, FloatHistogram, MatchOp, MetricKind, MetricMetadata, STALE_NAN, Value, is_stale,
+    Exemplar, FloatHistogram, MatchOp, MetricKind, MetricMetadata, STALE_NAN, SampleValue, is_stale,
 };
 
 use super::*;
@@ -13,8 +13,8 @@ fn matcher(name: &str, op: MatchOp, value: &str) -> Matcher {
 }
 
 #[test]
-fn samples_come_back_from_memory_and_disk() {
-    let mut node = Node::new();
+fn samples_round_trip_through_memory_and_disk() {
+    let mut node = TestNode::new();
     node.write(
         0,
         batch(vec![series("up", 1, &[(T0, 1.0), (T0 + 15_000, -0.0)]), series("up", 2, &[(T0, 0.1)])]),
@@ -23,7 +23,7 @@ fn samples_come_back_from_memory_and_disk() {
     let before = node.select(&[]);
     assert_eq!(before.len(), 3);
     assert!(is_stale(before[2].1.floats[0]));
-    let bits = |found: &[(Labels, Points)]| -> Vec<Vec<u64>> {
+    let bits = |found: &[(Labels, SeriesPoints)]| -> Vec<Vec<u64>> {
         found.iter().map(|(_, points)| points.floats.iter().map(|v| v.to_bits()).collect()).collect()
     };
     let report = node.store().flush().unwrap();
@@ -40,23 +40,23 @@ fn samples_come_back_from_memory_and_disk() {
 }
 
 #[test]
-fn the_first_value_of_a_time_stays_wherever_the_second_arrives() {
-    let mut node = Node::new();
+fn first_value_for_timestamp_wins() {
+    let mut node = TestNode::new();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0), (T0, 2.0)])]));
     node.write(0, batch(vec![series("a", 1, &[(T0, 3.0)])]));
-    assert_eq!(floats(&node.all()[&labels("a", 1)]), [(T0, 1.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("a", 1)]), [(T0, 1.0)]);
     node.store().flush().unwrap();
     assert_eq!(node.store().stats().duplicate_samples, 2);
     node.write(0, batch(vec![series("a", 1, &[(T0, 4.0), (T0 + 1, 5.0)])]));
-    assert_eq!(floats(&node.all()[&labels("a", 1)]), [(T0, 1.0), (T0 + 1, 5.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("a", 1)]), [(T0, 1.0), (T0 + 1, 5.0)]);
     node.store().flush().unwrap();
     node.reopen();
-    assert_eq!(floats(&node.all()[&labels("a", 1)]), [(T0, 1.0), (T0 + 1, 5.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("a", 1)]), [(T0, 1.0), (T0 + 1, 5.0)]);
 }
 
 #[test]
-fn everything_that_belongs_to_a_sample_is_kept() {
-    let mut node = Node::new();
+fn preserves_histograms_exemplars_and_metadata() {
+    let mut node = TestNode::new();
     let histogram = Arc::new(FloatHistogram {
         count: 3.0,
         sum: 0.1,
@@ -64,8 +64,12 @@ fn everything_that_belongs_to_a_sample_is_kept() {
         ..FloatHistogram::default()
     });
     let samples = vec![
-        Sample { t_ms: T0, start_ms: T0 - 5, value: Value::Histogram(histogram) },
-        Sample { t_ms: T0 + 1, start_ms: T0 - 5, value: Value::Float(f64::from_bits(0x7ff8_dead_beef_0001)) },
+        Sample { t_ms: T0, start_ms: T0 - 5, value: SampleValue::Histogram(histogram) },
+        Sample {
+            t_ms: T0 + 1,
+            start_ms: T0 - 5,
+            value: SampleValue::Float(f64::from_bits(0x7ff8_dead_beef_0001)),
+        },
         Sample::float(T0 + 2, 1e-300),
     ];
     let exemplar = |t_ms| Exemplar { labels: Labels::from_pairs([("trace_id", "abc")]), t_ms, value: 0.25 };
@@ -73,15 +77,15 @@ fn everything_that_belongs_to_a_sample_is_kept() {
     let mut written = series("x", 1, &[]);
     written.samples = samples.clone();
     written.exemplars = vec![exemplar(T0 + 1), exemplar(T0), exemplar(T0)];
-    let whole =
+    let full_batch =
         Batch { series: vec![written], metadata: vec![("x".into(), metadata.clone())], spans: vec![] };
-    let counts = node.write(0, whole);
+    let counts = node.write(0, full_batch);
     assert_eq!((counts.samples, counts.histograms, counts.exemplars), (2, 1, 3));
     for _ in 0..2 {
-        let found = node.all();
+        let found = node.all_samples();
         let found = &found[&labels("x", 1)];
         assert_eq!((&found[0], &found[2], found[1].start_ms), (&samples[0], &samples[2], T0 - 5));
-        assert!(matches!(found[1].value, Value::Float(v) if v.to_bits() == 0x7ff8_dead_beef_0001));
+        assert!(matches!(found[1].value, SampleValue::Float(v) if v.to_bits() == 0x7ff8_dead_beef_0001));
         let exemplars = node.reader().exemplars(&[], T0, T0 + 10, 0).unwrap();
         assert_eq!(exemplars, [(labels("x", 1), vec![exemplar(T0), exemplar(T0 + 1)])]);
         assert_eq!(node.reader().metadata("x", 0).unwrap(), [("x".to_owned(), metadata.clone())]);
@@ -92,11 +96,11 @@ fn everything_that_belongs_to_a_sample_is_kept() {
 }
 
 #[test]
-fn histograms_are_hinted_alike_in_memory_and_on_disk_wherever_a_range_begins() {
-    let mut node = Node::new();
-    let sample = |at: i64, count: f64| {
+fn counter_reset_hints_are_independent_of_storage_and_range() {
+    let mut node = TestNode::new();
+    let sample = |offset_ms: i64, count: f64| {
         let histogram = FloatHistogram { count, zero_count: count, ..FloatHistogram::default() };
-        Sample { t_ms: T0 + at, start_ms: 0, value: Value::Histogram(Arc::new(histogram)) }
+        Sample { t_ms: T0 + offset_ms, start_ms: 0, value: SampleValue::Histogram(Arc::new(histogram)) }
     };
     let mut written = series("h", 1, &[]);
     // The third sample by timestamp arrives late, and the fourth is a counter reset.
@@ -120,8 +124,8 @@ fn histograms_are_hinted_alike_in_memory_and_on_disk_wherever_a_range_begins() {
 }
 
 #[test]
-fn matchers_mean_the_same_in_memory_and_on_disk() {
-    let node = Node::new();
+fn matchers_agree_in_memory_and_on_disk() {
+    let node = TestNode::new();
     let mut list: Vec<SeriesBatch> = (0..300).map(|n| series("m", n, &[(T0, f64::from(n))])).collect();
     list.push(SeriesBatch {
         labels: Labels::from_pairs([("__name__", "bare")]),
@@ -150,14 +154,14 @@ fn matchers_mean_the_same_in_memory_and_on_disk() {
         assert_eq!(reader.label_names(&[], (T0, T0), 0, None).unwrap(), ["__name__", "instance", "job"]);
         assert_eq!(reader.label_values("__name__", &[], (T0, T0), 0, None).unwrap(), ["bare", "m"]);
         assert_eq!(reader.label_values("instance", &[], (T0, T0), 3, None).unwrap(), ["0", "1", "10"]);
-        let some = [
+        let selectors = [
             vec![matcher("instance", MatchOp::Regex, "5|6")],
             vec![matcher("instance", MatchOp::Equal, "9")],
         ];
-        assert_eq!(reader.label_values("instance", &some, (T0, T0), 0, None).unwrap(), ["5", "6", "9"]);
-        let series = reader.series(&some, (T0, T0), 0, None).unwrap();
+        assert_eq!(reader.label_values("instance", &selectors, (T0, T0), 0, None).unwrap(), ["5", "6", "9"]);
+        let series = reader.series(&selectors, (T0, T0), 0, None).unwrap();
         assert_eq!(series, [labels("m", 5), labels("m", 6), labels("m", 9)]);
-        assert!(reader.series(&some, (T0 - 2 * WINDOW, T0 - WINDOW), 0, None).unwrap().is_empty());
+        assert!(reader.series(&selectors, (T0 - 2 * WINDOW_MS, T0 - WINDOW_MS), 0, None).unwrap().is_empty());
     };
     check();
     node.store().flush().unwrap();
@@ -165,36 +169,36 @@ fn matchers_mean_the_same_in_memory_and_on_disk() {
 }
 
 #[test]
-fn tenants_are_walls() {
-    let node = Node::new();
+fn tenants_are_isolated() {
+    let node = TestNode::new();
     let store = node.store();
     let other = Tenant::new("other").unwrap();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
     let validated =
-        validate(store, ShardId(0), &other, &batch(vec![series("a", 1, &[(T0, 2.0)])]), NOW).unwrap();
-    let entry = Entry { shard: ShardId(0), seq: Seq(2), epoch: Epoch(1), payload: validated.payload };
+        validate(store, ShardId(0), &other, &batch(vec![series("a", 1, &[(T0, 2.0)])]), NOW_MS).unwrap();
+    let entry = WalEntry { shard: ShardId(0), seq: Seq(2), epoch: Epoch(1), payload: validated.payload };
     store.append(vec![entry]).blocking_recv().unwrap().unwrap();
     store.commit(ShardId(0), Seq(2));
     for _ in 0..2 {
         let found = store.reader(&store.shards(), &other, i64::MIN).select(&[], T0 - 1, T0, 10).unwrap();
         assert_eq!((found.len(), found[0].1.floats[0]), (1, 2.0));
-        assert_eq!(floats(&node.all()[&labels("a", 1)]), [(T0, 1.0)]);
+        assert_eq!(floats(&node.all_samples()[&labels("a", 1)]), [(T0, 1.0)]);
         store.flush().unwrap();
     }
 }
 
 #[test]
-fn bounds_of_time_and_samples_are_kept() {
-    let node = Node::new();
+fn select_enforces_time_range_and_sample_limit() {
+    let node = TestNode::new();
     node.write(0, batch(vec![series("a", 1, &[(T0, 0.0), (T0 + 1, 1.0), (T0 + 2, 2.0)])]));
     let check = || {
         let reader = node.reader();
         assert_eq!(reader.select(&[], T0, T0 + 1, 10).unwrap()[0].1.t_ms, [T0 + 1]);
-        assert!(matches!(reader.select(&[], T0 - 1, T0 + 2, 2), Err(Error::Limit { limit: 2, .. })));
+        assert!(matches!(reader.select(&[], T0 - 1, T0 + 2, 2), Err(Error::QueryLimit { limit: 2, .. })));
         assert!(reader.select(&[], T0 + 2, i64::MAX, 10).unwrap().is_empty());
         let store = node.store();
-        let late = store.reader(&store.shards(), &Tenant::default(), T0 + 2);
-        assert_eq!(late.select(&[], i64::MIN, i64::MAX, 10).unwrap()[0].1.t_ms, [T0 + 2]);
+        let with_horizon = store.reader(&store.shards(), &Tenant::default(), T0 + 2);
+        assert_eq!(with_horizon.select(&[], i64::MIN, i64::MAX, 10).unwrap()[0].1.t_ms, [T0 + 2]);
     };
     check();
     node.store().flush().unwrap();
@@ -205,30 +209,30 @@ fn bounds_of_time_and_samples_are_kept() {
 
 #[test]
 fn spans_are_found_by_trace_and_by_time() {
-    let mut node = Node::new();
+    let mut node = TestNode::new();
     let spans: Vec<SpanRecord> =
         (0..40).flat_map(|trace| (0..5).map(move |id| span(trace, id, T0 + i64::from(trace)))).collect();
     node.write(0, Batch { spans: spans.clone(), ..Batch::default() });
     // Resend some spans, and prepare a late span for an existing trace.
     node.write(0, Batch { spans: spans[..10].to_vec(), ..Batch::default() });
-    let late = span(3, 9, T0 - WINDOW);
-    let check = |node: &Node, late_too: bool| {
+    let late = span(3, 9, T0 - WINDOW_MS);
+    let check = |node: &TestNode, includes_late: bool| {
         let found = node.reader().trace(&TraceId([3; 16]), 0, u64::MAX).unwrap();
         let mut expected = spans[15..20].to_vec();
-        if late_too {
+        if includes_late {
             expected.insert(0, late.clone());
         }
         assert_eq!(found, expected);
-        assert_eq!(node.spans().len(), 200 + usize::from(late_too));
+        assert_eq!(node.spans().len(), 200 + usize::from(includes_late));
         assert!(node.reader().trace(&TraceId([99; 16]), 0, u64::MAX).unwrap().is_empty());
-        let mut few = Vec::new();
+        let mut first_three = Vec::new();
         let visit = &mut |span: &SpanRecord| {
-            few.push(span.trace_id);
-            if few.len() == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            first_three.push(span.trace_id);
+            if first_three.len() == 3 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         let ns = |ms: i64| ms as u64 * 1_000_000;
         node.reader().scan_spans(ns(T0 + 7), ns(T0 + 7), visit).unwrap();
-        assert_eq!(few, [TraceId([7; 16]); 3]);
+        assert_eq!(first_three, [TraceId([7; 16]); 3]);
     };
     check(&node, false);
     node.store().flush().unwrap();
@@ -242,8 +246,8 @@ fn spans_are_found_by_trace_and_by_time() {
 }
 
 #[test]
-fn a_span_that_came_twice_is_listed_once() {
-    let mut node = Node::new();
+fn duplicate_span_is_flushed_once() {
+    let mut node = TestNode::new();
     let spans = || Batch { spans: vec![span(1, 1, T0), span(1, 2, T0)], ..Batch::default() };
     node.write(0, spans());
     node.write(0, spans());

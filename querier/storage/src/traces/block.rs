@@ -9,31 +9,31 @@ mod sampled;
 mod tests;
 mod write;
 
-pub use filter::Wanted;
+pub use filter::BlockPredicate;
 pub use message::column;
-pub(crate) use read::contexts;
-pub use read::{SpanBlock, SpanContext, SpanHead};
-pub(crate) use sampled::{Left, sampled};
-pub(crate) use write::{Encoded, encode, encode_sampled};
+pub(crate) use read::decode_contexts;
+pub use read::{SpanBlock, SpanContext, SpanHeader};
+pub(crate) use sampled::{RetainedSpans, apply_sampling};
+pub(crate) use write::{EncodedBlock, encode, encode_sampled};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
 /// in the next block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cut {
-    pub(crate) before: bool,
-    pub(crate) behind: bool,
+pub(crate) struct BoundaryFlags {
+    pub(crate) continues_previous: bool,
+    pub(crate) continues_in_next: bool,
 }
 
-impl Cut {
+impl BoundaryFlags {
     /// For legacy blocks, which have no flags: both traces may cross the boundary.
-    pub(crate) const MAYBE: Self = Self { before: true, behind: true };
+    pub(crate) const UNKNOWN: Self = Self { continues_previous: true, continues_in_next: true };
 }
 
 /// Version of columnar blocks. Version 1 stores complete protobuf messages; see [`spans`](super::spans).
 pub(crate) const VERSION: u8 = 2;
 /// Version of columnar blocks that also store a sampling weight for each trace.
-pub(crate) const SAMPLED: u8 = 3;
+pub(crate) const SAMPLED_VERSION: u8 = 3;
 /// Size of the earliest and latest start time, which precede the version byte.
 pub(crate) const BOUNDS_BYTES: usize = 16;
 /// Compression level for blocks, which are written once and read often.
-const LEVEL: i32 = 3;
+const ZSTD_LEVEL: i32 = 3;

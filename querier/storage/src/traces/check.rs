@@ -4,27 +4,29 @@ use std::collections::{HashMap, HashSet};
 
 use tricord_model::TraceId;
 
-use super::compact::TraceIds;
+use super::compact::TraceIndexCursor;
 use crate::Error;
 use crate::recovery::check::StoredTenant;
 use crate::window::keys::BLOCKS_PER_WINDOW;
 
 /// Maximum number of blocks whose trace IDs are cached. Many index entries point to the same block.
-const MAX_SPAN_BLOCKS: usize = 128;
+const MAX_CACHED_BLOCKS: usize = 128;
 
 /// Decodes all spans, verifies that each starts within its window, and returns their count.
-pub(super) fn spans(of: &StoredTenant<'_>) -> Result<u64, Error> {
-    let (disk, mut count) = (of.disk(), 0);
-    for place in 0..of.listed.windows {
-        let of_place = of.listed.is_merged.then_some(place);
-        let start_ms = of.window_ms.saturating_add(of.window_len_ms.saturating_mul(i64::from(place)));
-        let range = start_ms..start_ms.saturating_add(of.window_len_ms);
-        disk.span_blocks(of_place, 0, u64::MAX, &mut |spans| {
+pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
+    let (reader, mut count) = (stored.reader(), 0);
+    for window_index in 0..stored.entry.window_count {
+        let compacted_index = stored.entry.is_compacted.then_some(window_index);
+        let start_ms =
+            stored.window_ms.saturating_add(stored.window_len_ms.saturating_mul(i64::from(window_index)));
+        let range = start_ms..start_ms.saturating_add(stored.window_len_ms);
+        reader.scan_span_blocks(compacted_index, 0, u64::MAX, &mut |spans| {
             count += spans.len() as u64;
             match spans.iter().find(|span| !range.contains(&span.start_ms())) {
-                Some(span) => {
-                    Err(Error::corrupt(format!("a span of trace {} is at an impossible time", span.trace_id)))
-                }
+                Some(span) => Err(Error::corrupt(format!(
+                    "a span of trace {} starts outside its window",
+                    span.trace_id
+                ))),
                 None => Ok(true),
             }
         })?;
@@ -33,25 +35,34 @@ pub(super) fn spans(of: &StoredTenant<'_>) -> Result<u64, Error> {
 }
 
 /// Verifies that each block listed in the trace index contains the trace.
-pub(super) fn traces(of: &StoredTenant<'_>) -> Result<(), Error> {
-    let (disk, listed) = (of.disk(), of.listed);
+pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> {
+    let (reader, manifest_entry) = (stored.reader(), stored.entry);
     let mut blocks: HashMap<u32, HashSet<TraceId>> = HashMap::new();
-    let mut traces = TraceIds::new(of.rocks(), &disk)?;
-    while let Some(id) = traces.id()? {
-        let id = id.try_into().map(TraceId).map_err(|_| Error::corrupt("a trace id is malformed"))?;
-        for number in traces.take()? {
-            if listed.is_merged && number / BLOCKS_PER_WINDOW >= u32::from(listed.windows) {
-                return Err(Error::corrupt(format!("trace {id} lies outside its windows")));
+    let mut traces = TraceIndexCursor::new(stored.rocks(), &reader)?;
+    while let Some(id) = traces.peek_id()? {
+        let id = id
+            .try_into()
+            .map(TraceId)
+            .map_err(|_| Error::corrupt("malformed trace ID in the trace index"))?;
+        for number in traces.take_first_blocks()? {
+            if manifest_entry.is_compacted
+                && number / BLOCKS_PER_WINDOW >= u32::from(manifest_entry.window_count)
+            {
+                return Err(Error::corrupt(format!(
+                    "index entry for trace {id} points outside the generation's windows"
+                )));
             }
             if !blocks.contains_key(&number) {
-                if blocks.len() >= MAX_SPAN_BLOCKS {
+                if blocks.len() >= MAX_CACHED_BLOCKS {
                     blocks.clear();
                 }
-                let ids = disk.spans_of_block(number)?.into_iter().map(|span| span.trace_id).collect();
+                let ids = reader.read_span_block(number)?.into_iter().map(|span| span.trace_id).collect();
                 blocks.insert(number, ids);
             }
             if !blocks.get(&number).is_some_and(|ids| ids.contains(&id)) {
-                return Err(Error::corrupt(format!("trace {id} is not where its index says")));
+                return Err(Error::corrupt(format!(
+                    "trace {id} is missing from the block that the trace index points to"
+                )));
             }
         }
     }

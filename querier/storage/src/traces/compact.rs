@@ -3,189 +3,216 @@
 
 use std::collections::BTreeSet;
 
-use tricord_model::codec::{Reader as In, Writer as Out};
+use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
-use tricord_rocks::{Cursor, Rocks};
+use tricord_rocks::{RangeCursor, RocksDb};
 
-use super::block::{self, Cut};
+use super::block::{self, BoundaryFlags};
 use super::rollup;
-use super::thinned::{Moved, thin};
-use super::{Sampling, spans};
+use super::thinned::{BlockRemap, write_sampled_blocks};
+use super::{PendingSampling, spans};
 use crate::Error;
-use crate::window::compact::{Builder, ShardSources};
+use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
+use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 
-impl Builder<'_, '_> {
+impl CompactionWriter<'_, '_> {
     /// Copies a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
     /// cover a short time range. Traces that sampling drops are removed, but stay counted in the roll-ups.
-    pub(crate) fn spans(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<(), Error> {
-        let prefix = keys::tenant(self.of, part.handle.id, tenant);
+    pub(crate) fn compact_spans(
+        &mut self,
+        shard_sources: &ShardSources,
+        tenant: &Tenant,
+    ) -> Result<(), Error> {
+        let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let (core, rocks) = (self.core, &self.core.rocks);
-        let mut used = vec![0u32; usize::from(self.plan.windows)];
-        let mut rollups = vec![rollup::Sum::default(); usize::from(self.plan.windows)];
-        let sampled_until_ms = part.handle.state.read().tombstones.sampled_until(tenant);
+        let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
+        let mut rollups = vec![rollup::RollupMerger::default(); usize::from(self.plan.windows)];
+        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
         let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
-        for of in &part.sources {
-            let first = self.plan.place(of.0, core.config.window_ms);
-            let disk = GenerationReader::new(
+        for generation in &shard_sources.sources {
+            let first_window = self.plan.window_index(generation.0, core.config.window_ms);
+            let reader = GenerationReader::new(
                 core.read_context(),
                 &self.cache,
-                *of,
-                part.handle.id,
+                *generation,
+                shard_sources.handle.id,
                 tenant,
-                &self.bytes,
+                &self.bytes_read,
             );
-            if !disk.has_traces()? {
+            if !reader.has_traces()? {
                 continue;
             }
-            disk.scan_long_spans(0, &mut |long| {
-                long_spans.insert(long);
+            reader.scan_long_spans(0, &mut |long_span| {
+                long_spans.insert(long_span);
                 true
             })?;
-            let mut moved = Vec::new();
-            for place in 0..of.1.windows {
-                let window = first + usize::from(place);
-                let (Some(used), Some(rollups)) = (used.get_mut(window), rollups.get_mut(window)) else {
-                    return Err(Error::corrupt("spans lie outside their windows"));
+            let mut remaps = Vec::new();
+            for source_window in 0..generation.1.window_count {
+                let window = first_window + usize::from(source_window);
+                let (Some(block_count), Some(rollups)) =
+                    (block_counts.get_mut(window), rollups.get_mut(window))
+                else {
+                    return Err(Error::corrupt(
+                        "source generation has spans outside the windows being compacted",
+                    ));
                 };
-                let number = window as u32 * BLOCKS_PER_WINDOW + *used;
-                let own = of.1.is_merged.then_some(place);
-                let (from, to) = disk.block_range(Section::Spans, own);
-                let start_ms = of.0.saturating_add(core.config.window_ms.saturating_mul(i64::from(place)));
+                let number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
+                let compacted_index = generation.1.is_compacted.then_some(source_window);
+                let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
+                let start_ms = generation
+                    .0
+                    .saturating_add(core.config.window_ms.saturating_mul(i64::from(source_window)));
                 let until_ms = start_ms.saturating_add(core.config.window_ms - 1);
-                let sampling = Sampling::new(part.deletes.iter(), tenant, of.1.deleted, start_ms, until_ms);
-                rollups.add(&disk, own)?;
-                let mut put = |number, encoded: block::Encoded| {
-                    self.index.put(keys::block(&prefix, Section::SpanFilters, number), encoded.filter)?;
-                    self.data.put(keys::block(&prefix, Section::Spans, number), encoded.block)?;
-                    Builder::paced(&mut self.index, &mut self.data, self.pace)
+                let sampling = PendingSampling::new(
+                    shard_sources.tombstones.iter(),
+                    tenant,
+                    generation.1.deletes_applied_through,
+                    start_ms,
+                    until_ms,
+                );
+                rollups.add(&reader, compacted_index)?;
+                let mut put = |number, encoded: block::EncodedBlock| {
+                    self.index.put(keys::block(&prefix, KeySection::SpanFilters, number), encoded.filter)?;
+                    self.data.put(keys::block(&prefix, KeySection::Spans, number), encoded.block)?;
+                    CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
                 };
                 let count = if sampling.is_empty() {
                     let mut count = 0;
                     rocks.scan::<Error>(keys::DATA, &from, &to, &mut |key, block| {
-                        let encoded = match spans::is_older(block) {
-                            true => block::encode(&spans::decode(block)?, Cut::MAYBE)?,
-                            false => block::Encoded {
+                        let encoded = match spans::is_legacy(block) {
+                            true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
+                            false => block::EncodedBlock {
                                 block: block.to_vec(),
-                                filter: disk.span_filter(key)?,
-                                failed: Vec::new(),
+                                filter: reader.span_filter(key)?,
+                                error_indexes: Vec::new(),
                             },
                         };
                         put(number + count, encoded)?;
                         count += 1;
                         Ok(true)
                     })?;
-                    moved.push(Moved::By(window as u32 * BLOCKS_PER_WINDOW + *used));
+                    remaps.push(BlockRemap::Offset(window as u32 * BLOCKS_PER_WINDOW + *block_count));
                     count
                 } else {
-                    let thinned = thin(&disk, (&from, &to), &sampling, number, &mut put)?;
-                    self.left_out_spans += thinned.left_out;
-                    moved.push(thinned.moved);
-                    thinned.blocks
+                    let sampled = write_sampled_blocks(&reader, (&from, &to), &sampling, number, &mut put)?;
+                    self.dropped_spans += sampled.dropped_spans;
+                    remaps.push(sampled.remap);
+                    sampled.block_count
                 };
-                if *used + count >= BLOCKS_PER_WINDOW {
-                    return Err(Error::Invalid("a window has too many spans to be merged".to_owned()));
+                if *block_count + count >= BLOCKS_PER_WINDOW {
+                    return Err(Error::Invalid(
+                        "cannot compact a window: it has too many span blocks".to_owned(),
+                    ));
                 }
-                *used += count;
+                *block_count += count;
             }
-            sources.push((TraceIds::new(rocks, &disk)?, moved));
+            sources.push((TraceIndexCursor::new(rocks, &reader)?, remaps));
         }
         for (window, mut sum) in rollups.into_iter().enumerate() {
-            if sum.lacks_some() {
+            if sum.is_incomplete() {
                 // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
                 // after sampling has dropped spans, so build the missing roll-up in that case.
                 let start_ms = self.plan.start_ms.saturating_add(core.config.window_ms * window as i64);
                 if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
                     continue;
                 }
-                sum.complete(self.count_spans(part, tenant, window)?);
+                sum.complete(self.count_spans(shard_sources, tenant, window)?);
             }
             for (level, encoded) in sum.encode().into_iter().enumerate() {
                 if let Some(encoded) = encoded {
-                    self.data.put(rollup::key(&prefix, window as u16, level), encoded)?;
+                    self.data.put(rollup::rollup_key(&prefix, window as u16, level), encoded)?;
                 }
             }
         }
         for window in 0..usize::from(self.plan.windows) {
-            self.failed_spans(part, tenant, window)?;
+            self.compact_error_spans(shard_sources, tenant, window)?;
         }
-        for long in long_spans {
-            self.index.put(long.key(&prefix), Vec::new())?;
+        for long_span in long_spans {
+            self.index.put(long_span.key(&prefix), Vec::new())?;
         }
-        self.traces(&prefix, sources)
+        self.merge_trace_indexes(&prefix, sources)
     }
 
-    fn traces(&mut self, prefix: &[u8], mut sources: Vec<(TraceIds<'_>, Vec<Moved>)>) -> Result<(), Error> {
+    fn merge_trace_indexes(
+        &mut self,
+        prefix: &[u8],
+        mut sources: Vec<(TraceIndexCursor<'_>, Vec<BlockRemap>)>,
+    ) -> Result<(), Error> {
         loop {
             let mut next: Option<Vec<u8>> = None;
             for (source, _) in &sources {
-                next = source.id()?.into_iter().chain(next).min();
+                next = source.peek_id()?.into_iter().chain(next).min();
             }
             let Some(id) = next else { return Ok(()) };
             // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
-            for (source, moved) in &mut sources {
-                if source.id()?.as_ref() != Some(&id) {
+            for (source, remaps) in &mut sources {
+                if source.peek_id()?.as_ref() != Some(&id) {
                     continue;
                 }
-                let (mut places, mut blocks) = (BTreeSet::new(), Vec::new());
-                for first in source.take()? {
-                    let (place, number) = (first / BLOCKS_PER_WINDOW, first % BLOCKS_PER_WINDOW);
-                    match moved.get(place as usize) {
-                        Some(Moved::By(base)) => blocks.push(base + number),
-                        Some(Moved::To(_)) => drop(places.insert(place)),
-                        None => return Err(Error::corrupt("a trace lies outside its windows")),
+                let (mut rewritten_windows, mut blocks) = (BTreeSet::new(), Vec::new());
+                for first_block in source.take_first_blocks()? {
+                    let (source_window, number) =
+                        (first_block / BLOCKS_PER_WINDOW, first_block % BLOCKS_PER_WINDOW);
+                    match remaps.get(source_window as usize) {
+                        Some(BlockRemap::Offset(base)) => blocks.push(base + number),
+                        Some(BlockRemap::Rewritten(_)) => drop(rewritten_windows.insert(source_window)),
+                        None => {
+                            return Err(Error::corrupt(
+                                "trace index entry points outside the generation's windows",
+                            ));
+                        }
                     }
                 }
                 let trace = <[u8; 16]>::try_from(&id[..]).map(TraceId).unwrap_or_default();
-                for place in places {
-                    if let Some(Moved::To(begins)) = moved.get(place as usize) {
-                        blocks.extend(begins.get(&trace).into_iter().flatten());
+                for source_window in rewritten_windows {
+                    if let Some(BlockRemap::Rewritten(first_blocks)) = remaps.get(source_window as usize) {
+                        blocks.extend(first_blocks.get(&trace).into_iter().flatten());
                     }
                 }
                 blocks.sort_unstable();
-                blocks.into_iter().for_each(|number| Out::new(&mut value).u64(u64::from(number)));
+                blocks.into_iter().for_each(|number| ByteWriter::new(&mut value).u64(u64::from(number)));
             }
-            let mut key = keys::section(prefix, Section::Traces);
+            let mut key = keys::section(prefix, KeySection::Traces);
             key.extend_from_slice(&id);
             self.index.put(key, value)?;
-            Builder::paced(&mut self.index, &mut self.data, self.pace)?;
+            CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         }
     }
 }
 
 /// Cursor over a generation's trace index, in trace ID order.
-pub(crate) struct TraceIds<'a> {
-    cursor: Cursor<'a>,
-    prefix: usize,
+pub(crate) struct TraceIndexCursor<'a> {
+    cursor: RangeCursor<'a>,
+    prefix_len: usize,
 }
 
-impl<'a> TraceIds<'a> {
-    pub(crate) fn new(rocks: &'a Rocks, disk: &GenerationReader<'_>) -> Result<Self, Error> {
-        let prefix = keys::section(disk.prefix(), Section::Traces);
-        let cursor = rocks.cursor(keys::INDEX, &prefix, &keys::after(&prefix))?;
-        Ok(Self { cursor, prefix: prefix.len() })
+impl<'a> TraceIndexCursor<'a> {
+    pub(crate) fn new(rocks: &'a RocksDb, reader: &GenerationReader<'_>) -> Result<Self, Error> {
+        let prefix = keys::section(reader.prefix(), KeySection::Traces);
+        let cursor = rocks.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
+        Ok(Self { cursor, prefix_len: prefix.len() })
     }
 
     /// Returns the current trace ID, or `None` at the end.
-    pub(crate) fn id(&self) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) fn peek_id(&self) -> Result<Option<Vec<u8>>, Error> {
         match self.cursor.item() {
-            Some((key, _)) => Ok(Some(key.get(self.prefix..).unwrap_or_default().to_vec())),
+            Some((key, _)) => Ok(Some(key.get(self.prefix_len..).unwrap_or_default().to_vec())),
             None => self.cursor.status().map(|()| None).map_err(Error::from),
         }
     }
 
     /// Returns the first block of each run of the current trace's spans, and advances the cursor.
-    pub(crate) fn take(&mut self) -> Result<Vec<u32>, Error> {
-        let mut firsts = Vec::new();
+    pub(crate) fn take_first_blocks(&mut self) -> Result<Vec<u32>, Error> {
+        let mut first_blocks = Vec::new();
         if let Some((_, value)) = self.cursor.item() {
-            let input = &mut In::new(value);
+            let input = &mut ByteReader::new(value);
             while !input.is_empty() {
-                firsts.push(input.u32()?);
+                first_blocks.push(input.u32()?);
             }
         }
         self.cursor.advance();
-        Ok(firsts)
+        Ok(first_blocks)
     }
 }

@@ -4,68 +4,74 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tricord_model::codec::Reader as In;
+use tricord_model::codec::Reader as ByteReader;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::Wanted;
+use super::block::BlockPredicate;
 use super::spans;
 use crate::Error;
-use crate::window::cache::{Kind, SpanFilters};
+use crate::window::cache::{CacheKeyKind, SpanFilters};
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
+use crate::window::keys::{self, KeySection};
 
 impl GenerationReader<'_> {
     /// Visits the spans of a trace, block by block.
-    pub(crate) fn trace(
+    pub(crate) fn visit_trace(
         &self,
         id: &TraceId,
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let Some(firsts) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else { return Ok(()) };
+        let Some(first_blocks) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else {
+            return Ok(());
+        };
         // Sampling dropped the trace.
-        if firsts.is_empty() {
+        if first_blocks.is_empty() {
             return Ok(());
         }
         let mut is_found = false;
-        let mut firsts = In::new(&firsts);
-        while !firsts.is_empty() {
-            self.trace_from(id, firsts.u32()?, &mut |spans| {
+        let mut first_blocks = ByteReader::new(&first_blocks);
+        while !first_blocks.is_empty() {
+            self.visit_trace_from(id, first_blocks.u32()?, &mut |spans| {
                 is_found |= !spans.is_empty();
                 visit(spans)
             })?;
         }
         match is_found {
             true => Ok(()),
-            false => Err(self.damaged(format!("the spans of trace {id} are not where its index says"))),
+            false => Err(self.report_corruption(format!(
+                "trace {id} is missing from the blocks that the trace index points to"
+            ))),
         }
     }
 
     /// Visits the spans of the given traces, grouped by block, until `visit` returns `false`. Returns whether
     /// it visited them all.
-    pub(crate) fn traces(
+    pub(crate) fn visit_traces(
         &self,
         ids: &BTreeSet<TraceId>,
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<bool, Error>,
     ) -> Result<bool, Error> {
         let mut blocks: BTreeMap<u32, BTreeSet<TraceId>> = BTreeMap::new();
         for id in ids {
-            let Some(firsts) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else { continue };
-            let mut firsts = In::new(&firsts);
-            while !firsts.is_empty() {
-                blocks.entry(firsts.u32()?).or_default().insert(*id);
+            let Some(first_blocks) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else {
+                continue;
+            };
+            let mut first_blocks = ByteReader::new(&first_blocks);
+            while !first_blocks.is_empty() {
+                blocks.entry(first_blocks.u32()?).or_default().insert(*id);
             }
         }
         for (number, ids) in blocks {
-            let stored = self.block(keys::DATA, Section::Spans, number)?;
-            let (spans, going_on) = self.told(spans::decode_traces(&stored, &ids))?;
-            let mut goes_on = visit(spans)?;
-            if let Some(id) = going_on.filter(|_| goes_on) {
-                self.trace_from(&id, number, &mut |spans| {
-                    goes_on = goes_on && visit(spans)?;
+            let stored = self.required_block(keys::DATA, KeySection::Spans, number)?;
+            let (spans, continuing_trace) = self.attribute_corruption(spans::decode_traces(&stored, &ids))?;
+            let mut should_continue = visit(spans)?;
+            if let Some(id) = continuing_trace.filter(|_| should_continue) {
+                self.visit_trace_from(&id, number, &mut |spans| {
+                    should_continue = should_continue && visit(spans)?;
                     Ok(())
                 })?;
             }
-            if !goes_on {
+            if !should_continue {
                 return Ok(false);
             }
         }
@@ -73,18 +79,19 @@ impl GenerationReader<'_> {
     }
 
     /// Visits a trace's spans in `first_block` and in the subsequent blocks into which the trace continues.
-    fn trace_from(
+    fn visit_trace_from(
         &self,
         id: &TraceId,
-        first: u32,
+        first_block: u32,
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let block = |number| self.get(keys::DATA, &keys::block(self.prefix(), Section::Spans, number));
-        let mut number = first;
+        let block = |number| self.get(keys::DATA, &keys::block(self.prefix(), KeySection::Spans, number));
+        let mut number = first_block;
         while let Some(stored) = block(number)? {
-            let (spans, goes_on) = self.told(spans::decode_trace(&stored, id, number > first))?;
+            let (spans, continues) =
+                self.attribute_corruption(spans::decode_trace(&stored, id, number > first_block))?;
             visit(spans)?;
-            if !goes_on {
+            if !continues {
                 break;
             }
             number += 1;
@@ -96,49 +103,54 @@ impl GenerationReader<'_> {
     /// matches everything.
     pub(super) fn span_filter(&self, key: &[u8]) -> Result<Vec<u8>, Error> {
         let number = keys::block_number(key)?;
-        let filter = self.get(keys::INDEX, &keys::block(self.prefix(), Section::SpanFilters, number))?;
+        let filter = self.get(keys::INDEX, &keys::block(self.prefix(), KeySection::SpanFilters, number))?;
         Ok(filter.map(|filter| filter.to_vec()).unwrap_or_default())
     }
 
     /// Returns the numbers of the blocks whose Bloom filters match. Returns `None` if all blocks must be
     /// read, because the predicate has no attributes or the blocks have no filters.
-    pub(super) fn blocks_with(&self, wanted: &Wanted, place: Option<u16>) -> Result<Option<Vec<u32>>, Error> {
-        if !wanted.has_texts() {
+    pub(super) fn candidate_blocks(
+        &self,
+        predicate: &BlockPredicate,
+        window_index: Option<u16>,
+    ) -> Result<Option<Vec<u32>>, Error> {
+        if !predicate.has_attributes() {
             return Ok(None);
         }
-        let mut key = self.key(Kind::SpanFilters);
-        let key = key.number(place.map_or(u64::MAX, u64::from)).finish();
+        let mut key = self.cache_key(CacheKeyKind::SpanFilters);
+        let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
         let filters = self.cache.span_filters(key, || {
             let ((from, to), mut filters) =
-                (self.block_range(Section::SpanFilters, place), SpanFilters::default());
+                (self.block_range(KeySection::SpanFilters, window_index), SpanFilters::default());
             self.scan(keys::INDEX, &from, &to, &mut |key, filter| {
-                self.bytes.fetch_add(filter.len() as u64, Ordering::Relaxed);
+                self.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
                 filters.push(keys::block_number(key)?, filter);
                 Ok(true)
             })?;
             // Older versions wrote no filters.
-            filters.lacks_some = filters.iter().next().is_none() && self.has_spans(place)?;
+            filters.is_incomplete = filters.iter().next().is_none() && self.has_spans(window_index)?;
             Ok::<_, Error>(filters)
         })?;
-        let found = filters.iter().filter(|(_, filter)| wanted.may_be_in(filter)).map(|(block, _)| block);
-        Ok((!filters.lacks_some).then(|| found.collect()))
+        let found = filters.iter().filter(|(_, filter)| predicate.may_match(filter)).map(|(block, _)| block);
+        Ok((!filters.is_incomplete).then(|| found.collect()))
     }
 
     /// Returns whether the generation has spans. `window_index` selects a window of a compacted generation.
-    pub(super) fn has_spans(&self, place: Option<u16>) -> Result<bool, Error> {
-        self.has_block(Section::Spans, place)
+    pub(super) fn has_spans(&self, window_index: Option<u16>) -> Result<bool, Error> {
+        self.has_block(KeySection::Spans, window_index)
     }
 
     /// Returns whether a section has at least one block.
-    pub(super) fn has_block(&self, section: Section, place: Option<u16>) -> Result<bool, Error> {
-        let number = u32::from(place.unwrap_or(0)) * keys::BLOCKS_PER_WINDOW;
-        self.get(keys::DATA, &keys::block(self.prefix(), section, number)).map(|first| first.is_some())
+    pub(super) fn has_block(&self, section: KeySection, window_index: Option<u16>) -> Result<bool, Error> {
+        let number = u32::from(window_index.unwrap_or(0)) * keys::BLOCKS_PER_WINDOW;
+        self.get(keys::DATA, &keys::block(self.prefix(), section, number))
+            .map(|first_block| first_block.is_some())
     }
 
     /// Returns whether the trace index has any entries.
     pub(crate) fn has_traces(&self) -> Result<bool, Error> {
-        let (from, mut has_any) = (keys::section(self.prefix(), Section::Traces), false);
-        self.scan(keys::INDEX, &from, &keys::after(&from), &mut |_, _| {
+        let (from, mut has_any) = (keys::section(self.prefix(), KeySection::Traces), false);
+        self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |_, _| {
             has_any = true;
             Ok(false)
         })?;
@@ -147,17 +159,17 @@ impl GenerationReader<'_> {
 
     /// Returns the sorted IDs of the traces that a compacted generation stores in more than one run of
     /// blocks.
-    pub(crate) fn scattered(&self) -> Result<Arc<Vec<TraceId>>, Error> {
-        let from = keys::section(self.prefix(), Section::Traces);
-        self.cache.traces(self.key(Kind::Scattered).finish(), || {
+    pub(crate) fn scattered_traces(&self) -> Result<Arc<Vec<TraceId>>, Error> {
+        let from = keys::section(self.prefix(), KeySection::Traces);
+        self.cache.traces(self.cache_key(CacheKeyKind::ScatteredTraces).finish(), || {
             let mut found = Vec::new();
-            self.scan(keys::INDEX, &from, &keys::after(&from), &mut |key, firsts| {
-                let firsts = &mut In::new(firsts);
-                if !firsts.is_empty() && firsts.u32().is_ok() && !firsts.is_empty() {
+            self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |key, first_blocks| {
+                let first_blocks = &mut ByteReader::new(first_blocks);
+                if !first_blocks.is_empty() && first_blocks.u32().is_ok() && !first_blocks.is_empty() {
                     let id = key.get(from.len()..).and_then(|id| id.try_into().ok());
-                    found.push(TraceId(
-                        id.ok_or_else(|| Error::corrupt("the id of a trace has another length"))?,
-                    ));
+                    found.push(TraceId(id.ok_or_else(|| {
+                        Error::corrupt("trace ID in the trace index has an invalid length")
+                    })?));
                 }
                 Ok(true)
             })?;
@@ -166,26 +178,30 @@ impl GenerationReader<'_> {
     }
 
     /// Decodes all spans of a block.
-    pub(crate) fn spans_of_block(&self, number: u32) -> Result<Vec<SpanRecord>, Error> {
-        self.told(spans::decode(&self.block(keys::DATA, Section::Spans, number)?))
+    pub(crate) fn read_span_block(&self, number: u32) -> Result<Vec<SpanRecord>, Error> {
+        self.attribute_corruption(spans::decode(&self.required_block(
+            keys::DATA,
+            KeySection::Spans,
+            number,
+        )?))
     }
 
     /// Visits the blocks whose start times overlap `[start_ns, end_ns]`, until `visit` returns `false`.
     /// `window_index` selects a window of a compacted generation.
-    pub(crate) fn span_blocks(
+    pub(crate) fn scan_span_blocks(
         &self,
-        place: Option<u16>,
+        window_index: Option<u16>,
         start_ns: u64,
         end_ns: u64,
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let (from, to) = self.block_range(Section::Spans, place);
+        let (from, to) = self.block_range(KeySection::Spans, window_index);
         self.scan(keys::DATA, &from, &to, &mut |_, block| {
             let bounds = spans::bounds(block)?;
             if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
                 return Ok(true);
             }
-            self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
+            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
             visit(spans::decode(block)?)
         })
     }

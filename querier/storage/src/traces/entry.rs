@@ -4,79 +4,79 @@ use std::borrow::Cow;
 
 use tricord_model::codec::CodecError;
 use tricord_model::{
-    BatchView, Receipts, ReceiptsWriter, SpanRecord, SpansView, add_note, decode_shared_spans, decode_spans,
-    encode_spans, span_note,
+    BatchView, ReceiptReader, ReceiptWriter, SpanRecord, SpansView, add_note, decode_shared_spans,
+    decode_spans, encode_spans, span_note,
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Note, Traces};
-use crate::logs::TenantRepeats;
-use crate::shard::{Arrival, Pieces, Rules, give_reason};
-use crate::signal::Events;
-use crate::{Counts, Error};
+use super::{EntryMetadata, TraceSignal};
+use crate::logs::TenantDedupWindow;
+use crate::shard::{ApplyContext, SectionChunks, ValidationRules, add_rejection_reason};
+use crate::signal::EventSignal;
+use crate::{Error, WriteCounts};
 
-impl Events for Traces {
+impl EventSignal for TraceSignal {
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        repeats: &mut TenantRepeats<'_>,
-        rules: Rules,
-        counts: &mut Counts,
-    ) -> Result<Pieces<'a>, Error> {
-        let invalid = |error: CodecError| Error::Invalid(format!("cannot read spans: {error}"));
+        repeats: &mut TenantDedupWindow<'_>,
+        rules: ValidationRules,
+        counts: &mut WriteCounts,
+    ) -> Result<SectionChunks<'a>, Error> {
+        let invalid = |error: CodecError| Error::Invalid(format!("cannot decode spans: {error}"));
         let receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
-        let spans: Cow<'a, [u8]> = match accepted_as_they_lie(batch, rules).map_err(invalid)? {
+        let spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
             Some((section, spans)) => {
                 counts.spans += spans;
                 section.into()
             }
             None => {
-                let spans = accepted(batch.decode_spans().map_err(invalid)?, rules, counts);
+                let spans = retain_accepted(batch.decode_spans().map_err(invalid)?, rules, counts);
                 if spans.is_empty() && receipts.bytes().is_empty() {
-                    return Ok(Pieces::default());
+                    return Ok(SectionChunks::default());
                 }
                 encode_spans(&spans).into()
             }
         };
         if !rules.counts_spans {
-            return Ok(Pieces(vec![spans]));
+            return Ok(SectionChunks(vec![spans]));
         }
         let mut hasher = Xxh3::new();
         [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
-        let part = hasher.digest();
-        if repeats.contains(part) {
+        let hash = hasher.digest();
+        if repeats.contains(hash) {
             // Reject a retry. Queries deduplicate spans, but span metrics would count them twice.
             counts.duplicates += counts.spans;
             counts.spans = 0;
-            return Ok(Pieces::default());
+            return Ok(SectionChunks::default());
         }
-        repeats.note(part);
-        let mut note = Note::Count(part).encode();
-        note.extend_from_slice(receipts.bytes());
+        repeats.insert(hash);
+        let mut metadata = EntryMetadata::CountSpans(hash).encode();
+        metadata.extend_from_slice(receipts.bytes());
         Ok(match spans {
-            Cow::Borrowed(spans) => Pieces(add_note(spans, note).map_err(invalid)?.into()),
-            Cow::Owned(spans) => add_note(&spans, note).map_err(invalid)?.concat().into(),
+            Cow::Borrowed(spans) => SectionChunks(add_note(spans, metadata).map_err(invalid)?.into()),
+            Cow::Owned(spans) => add_note(&spans, metadata).map_err(invalid)?.concat().into(),
         })
     }
 
-    fn apply(&self, section: &[u8], to: &mut Arrival<'_>) -> Result<(), Error> {
+    fn apply(&self, section: &[u8], arrival: &mut ApplyContext<'_>) -> Result<(), Error> {
         if !section.is_empty() {
-            match span_note(section).map(Note::read).transpose()? {
-                Some(Note::Count(part)) => {
-                    to.note_parts([part].into_iter());
-                    to.count_spans();
+            match span_note(section).map(EntryMetadata::decode).transpose()? {
+                Some(EntryMetadata::CountSpans(hash)) => {
+                    arrival.record_part_hashes([hash].into_iter());
+                    arrival.queue_for_span_metrics();
                 }
-                Some(Note::End { sent, .. }) => to.end_span_period(sent),
-                Some(Note::Parts(parts)) => to.note_parts(parts.into_iter()),
-                Some(Note::Internal | Note::Other) | None => {}
+                Some(EntryMetadata::PeriodEnd { delivered: sent, .. }) => arrival.end_span_period(sent),
+                Some(EntryMetadata::BatchHashes(hashes)) => arrival.record_part_hashes(hashes.into_iter()),
+                Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
             }
-            let spans = decode_shared_spans(&to.keep(section))?;
-            let window = |span: &SpanRecord| span.start_ms().div_euclid(to.window_len_ms());
+            let spans = decode_shared_spans(&arrival.slice_payload(section))?;
+            let window = |span: &SpanRecord| span.start_ms().div_euclid(arrival.window_len_ms());
             // Spans share one buffer only within a window. Otherwise the window that is flushed last would
             // keep it all alive.
-            let is_of_one = spans.windows(2).all(|pair| window(&pair[0]) == window(&pair[1]));
-            for span in if is_of_one { spans } else { decode_spans(section)? } {
-                to.put(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
+            let is_single_window = spans.windows(2).all(|pair| window(&pair[0]) == window(&pair[1]));
+            for span in if is_single_window { spans } else { decode_spans(section)? } {
+                arrival.insert_records(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
             }
         }
         Ok(())
@@ -85,17 +85,17 @@ impl Events for Traces {
 
 /// Fast path: returns the batch's encoded spans and their count if all spans are accepted, which is the usual
 /// case.
-fn accepted_as_they_lie<'a>(
+fn accept_without_copying<'a>(
     batch: &BatchView<'a>,
-    rules: Rules,
+    rules: ValidationRules,
 ) -> Result<Option<(&'a [u8], u64)>, CodecError> {
     let [section] = batch.spans[..] else { return Ok(None) };
     if span_note(section).is_some() {
         return Ok(None);
     }
-    let (accepted, mut count) = (rules.accepted(), 0);
+    let (accepted_range, mut count) = (rules.accepted_range(), 0);
     for span in SpansView::read(section)? {
-        if !accepted.contains(&((span?.start_ns / 1_000_000) as i64)) {
+        if !accepted_range.contains(&((span?.start_ns / 1_000_000) as i64)) {
             return Ok(None);
         }
         count += 1;
@@ -105,23 +105,27 @@ fn accepted_as_they_lie<'a>(
 
 /// Returns the accepted receipts. Receipts are used only for span metrics. They are validated by the same
 /// time rules as the spans that they come from, which are stored in other shards.
-fn accepted_receipts(sections: Vec<&[u8]>, rules: Rules) -> Result<ReceiptsWriter, Error> {
-    let mut accepted = ReceiptsWriter::default();
-    for receipt in sections.into_iter().filter(|_| rules.counts_spans).flat_map(Receipts::new) {
+fn accepted_receipts(sections: Vec<&[u8]>, rules: ValidationRules) -> Result<ReceiptWriter, Error> {
+    let mut accepted = ReceiptWriter::default();
+    for receipt in sections.into_iter().filter(|_| rules.counts_spans).flat_map(ReceiptReader::new) {
         let receipt = receipt.map_err(|error| Error::Invalid(error.to_string()))?;
-        if rules.refuse(receipt.start_ms()).is_none() {
+        if rules.rejection_reason(receipt.start_ms()).is_none() {
             accepted.push(&receipt);
         }
     }
     Ok(accepted)
 }
 
-fn accepted(mut spans: Vec<SpanRecord>, rules: Rules, counts: &mut Counts) -> Vec<SpanRecord> {
-    spans.retain(|span| match rules.refuse(span.start_ms()) {
+fn retain_accepted(
+    mut spans: Vec<SpanRecord>,
+    rules: ValidationRules,
+    counts: &mut WriteCounts,
+) -> Vec<SpanRecord> {
+    spans.retain(|span| match rules.rejection_reason(span.start_ms()) {
         None => true,
-        Some(why) => {
+        Some(reason) => {
             counts.rejected_spans += 1;
-            give_reason(counts, &format_args!("span of trace {}", span.trace_id), &why);
+            add_rejection_reason(counts, &format_args!("span of trace {}", span.trace_id), &reason);
             false
         }
     });

@@ -8,72 +8,73 @@ use foldhash::fast::RandomState;
 use tricord_model::SpanRecord;
 
 use super::flush::sort_spans;
-use super::spans::size;
+use super::spans::estimated_size;
 
 /// Keeps the earliest spans that fit into `max_bytes`.
-pub(super) struct First {
-    limit: u64,
+pub(super) struct EarliestSpans {
+    max_bytes: u64,
     bytes: u64,
     spans: Vec<SpanRecord>,
     /// Sort key of the earliest dropped span. Any span at or after it is dropped too.
-    end: Option<Place>,
+    cutoff: Option<SpanSortKey>,
     /// Hashes of the dropped spans, so that duplicates are counted once.
-    left_out: HashSet<u64, RandomState>,
+    dropped: HashSet<u64, RandomState>,
 }
 
 /// Start time and span ID.
-type Place = (u64, [u8; 8]);
+type SpanSortKey = (u64, [u8; 8]);
 
-fn place(span: &SpanRecord) -> Place {
+fn sort_key(span: &SpanRecord) -> SpanSortKey {
     (span.start_ns, span.span_id)
 }
 
-fn bytes(spans: &[SpanRecord]) -> u64 {
-    spans.iter().map(|span| size(span) as u64).sum()
+fn total_bytes(spans: &[SpanRecord]) -> u64 {
+    spans.iter().map(|span| estimated_size(span) as u64).sum()
 }
 
-impl First {
-    pub(super) fn new(limit: u64) -> Self {
-        Self { limit, bytes: 0, spans: Vec::new(), end: None, left_out: HashSet::default() }
+impl EarliestSpans {
+    pub(super) fn new(max_bytes: u64) -> Self {
+        Self { max_bytes, bytes: 0, spans: Vec::new(), cutoff: None, dropped: HashSet::default() }
     }
 
     /// Adds spans in any order. Duplicates are allowed.
     pub(super) fn add(&mut self, spans: Vec<SpanRecord>) {
-        self.bytes += bytes(&spans);
+        self.bytes += total_bytes(&spans);
         match self.spans.is_empty() {
             true => self.spans = spans,
             false => self.spans.extend(spans),
         }
         // Allow some slack, because sorting after every addition would take longer than reading the spans.
-        if self.bytes > self.limit.saturating_add(self.limit / 8) {
-            self.cut();
+        if self.bytes > self.max_bytes.saturating_add(self.max_bytes / 8) {
+            self.truncate();
         }
     }
 
-    fn cut(&mut self) {
+    fn truncate(&mut self) {
         sort_spans(&mut self.spans);
-        let mut room = self.limit;
+        let mut remaining_bytes = self.max_bytes;
         let fits = |span: &SpanRecord| {
-            let left = room.checked_sub(size(span) as u64);
-            room = left.unwrap_or(0);
-            left.is_some()
+            let after_span = remaining_bytes.checked_sub(estimated_size(span) as u64);
+            remaining_bytes = after_span.unwrap_or(0);
+            after_span.is_some()
         };
-        let kept = self.spans.iter().map(fits).take_while(|fits| *fits).count();
-        let end = self.spans.get(kept).map(place);
-        self.end = end.into_iter().chain(self.end).min();
-        let kept = self.spans.partition_point(|span| self.end.is_none_or(|end| place(span) < end));
-        for span in self.spans.drain(kept..) {
-            let whole = (span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);
-            let hash = self.left_out.hasher().hash_one(whole);
-            self.left_out.insert(hash);
+        let retained = self.spans.iter().map(fits).take_while(|fits| *fits).count();
+        let cutoff = self.spans.get(retained).map(sort_key);
+        self.cutoff = cutoff.into_iter().chain(self.cutoff).min();
+        let retained =
+            self.spans.partition_point(|span| self.cutoff.is_none_or(|cutoff| sort_key(span) < cutoff));
+        for span in self.spans.drain(retained..) {
+            let identity = (span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);
+            let hash = self.dropped.hasher().hash_one(identity);
+            self.dropped.insert(hash);
         }
-        self.bytes = bytes(&self.spans);
+        self.bytes = total_bytes(&self.spans);
     }
 
     /// Returns the retained spans and the number of dropped spans.
     pub(super) fn finish(mut self) -> (Vec<SpanRecord>, u64) {
-        self.cut();
-        (self.spans, self.left_out.len() as u64)
+        self.truncate();
+        (self.spans, self.dropped.len() as u64)
     }
 }
 
@@ -99,19 +100,23 @@ mod tests {
     }
 
     #[test]
-    fn the_first_spans_are_the_same_however_they_come() {
-        let numbers = |order: &mut dyn Iterator<Item = u64>, limit| {
-            let mut first = First::new(limit);
-            order.for_each(|number| first.add(vec![span(number), span(number)]));
-            let (spans, left_out) = first.finish();
-            (spans.iter().map(|span| span.start_ns).collect::<Vec<_>>(), left_out)
+    fn result_is_independent_of_input_order() {
+        let retained_starts = |order: &mut dyn Iterator<Item = u64>, max_bytes| {
+            let mut earliest = EarliestSpans::new(max_bytes);
+            order.for_each(|number| earliest.add(vec![span(number), span(number)]));
+            let (spans, dropped) = earliest.finish();
+            (spans.iter().map(|span| span.start_ns).collect::<Vec<_>>(), dropped)
         };
         // Span sizes cycle through 100, 200 and 300 bytes.
-        for (limit, kept) in [(0, 0), (99, 0), (100, 1), (5_999, 29), (6_000, 30), (u64::MAX, 1000)] {
-            let expected = ((0..kept).collect(), 1000 - kept);
-            assert_eq!(numbers(&mut (0..1000), limit), expected, "{limit}");
-            assert_eq!(numbers(&mut (0..1000).rev(), limit), expected, "{limit}");
-            assert_eq!(numbers(&mut (0..1000).map(|number| number * 7 % 1000), limit), expected, "{limit}");
+        for (max_bytes, retained) in [(0, 0), (99, 0), (100, 1), (5_999, 29), (6_000, 30), (u64::MAX, 1000)] {
+            let expected = ((0..retained).collect(), 1000 - retained);
+            assert_eq!(retained_starts(&mut (0..1000), max_bytes), expected, "{max_bytes}");
+            assert_eq!(retained_starts(&mut (0..1000).rev(), max_bytes), expected, "{max_bytes}");
+            assert_eq!(
+                retained_starts(&mut (0..1000).map(|number| number * 7 % 1000), max_bytes),
+                expected,
+                "{max_bytes}"
+            );
         }
     }
 }

@@ -12,12 +12,12 @@ use tricord_model::{ShardId, SpanRecord, TraceId};
 
 use super::TRACE_REACH_NS;
 use crate::Error;
-use crate::reader::Reader;
+use crate::reader::StoreReader;
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
-use crate::window::cache::Kind;
+use crate::window::cache::CacheKeyKind;
 use crate::window::disk::GenerationReader;
-use crate::window::keys::{self, Section};
+use crate::window::keys::{self, KeySection};
 
 /// Maximum number of long traces per shard that a query may follow.
 const MAX_LONG_TRACES: usize = 100_000;
@@ -42,7 +42,7 @@ impl LongSpan {
 
     /// Returns the key under the prefix of a tenant.
     pub(super) fn key(&self, prefix: &[u8]) -> Vec<u8> {
-        let mut key = keys::section(prefix, Section::LongSpans);
+        let mut key = keys::section(prefix, KeySection::LongSpans);
         key.extend_from_slice(&self.end_ns.to_be_bytes());
         key.extend_from_slice(&self.start_ns.to_be_bytes());
         key.extend_from_slice(&self.trace_id.0);
@@ -71,20 +71,20 @@ impl GenerationReader<'_> {
         min_end_ns: u64,
         visit: &mut dyn FnMut(LongSpan) -> bool,
     ) -> Result<(), Error> {
-        let section = keys::section(self.prefix(), Section::LongSpans);
+        let section = keys::section(self.prefix(), KeySection::LongSpans);
         let mut from = section.clone();
         from.extend_from_slice(&min_end_ns.to_be_bytes());
-        self.scan(keys::INDEX, &from, &keys::after(&section), &mut |key, _| match key
+        self.scan(keys::INDEX, &from, &keys::prefix_end(&section), &mut |key, _| match key
             .get(section.len()..)
             .and_then(LongSpan::parse)
         {
-            Some(long) => Ok(visit(long)),
+            Some(long_span) => Ok(visit(long_span)),
             None => Err(Error::corrupt("malformed key in the index of long spans")),
         })
     }
 }
 
-impl Reader {
+impl StoreReader {
     /// Returns the traces with a long span that crosses the start or the end of `range`, given in
     /// nanoseconds. The spans of a returned trace may since have been removed by retention or sampling.
     ///
@@ -96,35 +96,36 @@ impl Reader {
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let mut found = LongTraces::new();
-            let mut add = |long: LongSpan| {
-                if long.crosses(range) && found.len() < MAX_LONG_TRACES {
-                    let (start_ns, end_ns) = found.entry(long.trace_id).or_insert((u64::MAX, 0));
-                    (*start_ns, *end_ns) = (long.start_ns.min(*start_ns), long.end_ns.max(*end_ns));
+            let mut add = |long_span: LongSpan| {
+                if long_span.crosses(range) && found.len() < MAX_LONG_TRACES {
+                    let (start_ns, end_ns) = found.entry(long_span.trace_id).or_insert((u64::MAX, 0));
+                    (*start_ns, *end_ns) = (long_span.start_ns.min(*start_ns), long_span.end_ns.max(*end_ns));
                 }
                 found.len() < MAX_LONG_TRACES
             };
             let generations = {
-                let shard = self.read(handle)?;
+                let shard = self.lock_shard(handle)?;
                 if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
                     let memtables = shard.windows.values().flat_map(|window| window.memtables());
-                    for long in memtables
+                    for long_span in memtables
                         .filter_map(|memtable| memtable.tables.traces.long_spans.get(&tenant))
                         .flatten()
                     {
-                        add(*long);
+                        add(*long_span);
                     }
                 }
                 self.intact_span_generations(&shard)
             };
             for generation in self.with_long_spans(handle.id, generations)?.into_iter().rev() {
                 if generation.0 <= (range.1 / 1_000_000) as i64 {
-                    self.disk(generation, handle.id).scan_long_spans(range.0, &mut add)?;
+                    self.generation_reader(generation, handle.id).scan_long_spans(range.0, &mut add)?;
                 }
             }
             if found.len() >= MAX_LONG_TRACES {
                 return Err(Error::Invalid(format!(
-                    "at least {MAX_LONG_TRACES} traces of one shard have a span longer than an hour that crosses the \
-                     time range; widen the range, or correct the end times that the senders report"
+                    "at least {MAX_LONG_TRACES} traces of one shard have a span longer than an hour \
+                     that crosses the time range; widen the range, or correct the end times that the \
+                     clients report"
                 )));
             }
             all.extend(found);
@@ -141,7 +142,7 @@ impl Reader {
                 let until_ms = window_ms.saturating_add(self.span_ms(entry) - 1);
                 if entry.records[Signal::Traces] > 0
                     && until_ms >= self.horizon_ms
-                    && self.core.damages.check(shard.id, *window_ms, until_ms).is_ok()
+                    && self.core.corruptions.check_not_lost(shard.id, *window_ms, until_ms).is_ok()
                 {
                     generations.push((*window_ms, *entry));
                 }
@@ -156,15 +157,15 @@ impl Reader {
         shard: ShardId,
         generations: Vec<(i64, ManifestEntry)>,
     ) -> Result<Vec<(i64, ManifestEntry)>, Error> {
-        let mut key = self.core.cache.key(Kind::LongSpans);
+        let mut key = self.core.cache.key(CacheKeyKind::LongSpans);
         key.bytes(self.tenant.as_str().as_bytes());
         for generation in &generations {
             key.generation(shard, generation);
         }
-        let positions = self.core.cache.places(key.finish(), || {
+        let positions = self.core.cache.positions(key.finish(), || {
             let mut positions = RoaringBitmap::new();
             for (position, generation) in (0u32..).zip(&generations) {
-                self.disk(*generation, shard).scan_long_spans(0, &mut |_| {
+                self.generation_reader(*generation, shard).scan_long_spans(0, &mut |_| {
                     positions.insert(position);
                     false
                 })?;

@@ -9,49 +9,50 @@ use std::sync::atomic::Ordering;
 
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::{self, SpanBlock, Wanted};
-use super::reader::{Source, milliseconds};
-use super::rolled_up::RolledUp;
-use super::rollup::Rollup;
+use super::block::{self, BlockPredicate, SpanBlock};
+use super::reader::{SpanSource, range_to_ms};
+use super::rolled_up::WindowRollups;
+use super::rollup::SpanRollup;
 use super::spans;
 use crate::Error;
-use crate::reader::Reader;
-use crate::window::keys::{self, Section};
+use crate::reader::StoreReader;
+use crate::window::keys::{self, KeySection};
 
 /// A batch of spans in its stored form.
-pub enum SpanPart<'a> {
+pub enum SpanBatch<'a> {
     /// Decoded spans, sorted by trace.
     Records(&'a [SpanRecord]),
     /// A columnar block.
     Block(Box<SpanBlock<'a>>),
     /// Span counts only.
-    Rollup(&'a Rollup),
+    Rollup(&'a SpanRollup),
 }
 
 /// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
-pub struct Beside<'a> {
-    reader: &'a Reader,
-    windows: &'a BTreeMap<i64, Vec<Source<'a>>>,
+pub struct TraceLocator<'a> {
+    reader: &'a StoreReader,
+    windows: &'a BTreeMap<i64, Vec<SpanSource<'a>>>,
     window_ms: i64,
     /// Start of the time range that `windows` covers.
     from_ms: i64,
     /// Index of the batch's source among the sources of its window.
-    source: usize,
+    source_index: usize,
     /// Whether the batch is part of a roll-up result, which is already deduplicated.
     is_rolled_up: bool,
     /// The block's first and last trace, if they may extend into adjacent blocks.
-    cut: [Option<TraceId>; 2],
+    boundary_traces: [Option<TraceId>; 2],
     /// The traces that a compacted generation stores in several runs of blocks. Loaded on first use.
-    scattered: OnceCell<Arc<Vec<TraceId>>>,
+    scattered_traces: OnceCell<Arc<Vec<TraceId>>>,
     /// The shard's other sources in the same window (index 0) and in all windows (index 1). Computed on first
     /// use.
-    others: [OnceCell<Vec<&'a Source<'a>>>; 2],
+    other_sources: [OnceCell<Vec<&'a SpanSource<'a>>>; 2],
 }
 
 /// Receives a batch and returns whether to continue the scan.
-pub type PartVisitor<'v> = &'v mut dyn FnMut(SpanPart<'_>, &Beside<'_>) -> Result<ControlFlow<()>, Error>;
+pub type SpanBatchVisitor<'v> =
+    &'v mut dyn FnMut(SpanBatch<'_>, &TraceLocator<'_>) -> Result<ControlFlow<()>, Error>;
 
-impl Reader {
+impl StoreReader {
     /// Visits the batches with spans that start in `[start_ns, end_ns]`, newest window first, until the
     /// visitor breaks. A batch may also contain other spans.
     ///
@@ -60,109 +61,123 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
-    pub fn span_parts(
+    pub fn scan_span_batches(
         &self,
         (start_ns, end_ns): (u64, u64),
         reach_ns: u64,
-        wanted: &Wanted,
-        visit: PartVisitor<'_>,
+        predicate: &BlockPredicate,
+        visit: SpanBatchVisitor<'_>,
     ) -> Result<(), Error> {
-        let around = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
-        let (from_ms, until_ms) = milliseconds(around.0, around.1);
-        let Some(range) = self.range(from_ms, until_ms) else { return Ok(()) };
-        let mut windows: BTreeMap<i64, Vec<Source<'_>>> = BTreeMap::new();
+        let search_range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
+        let (from_ms, until_ms) = range_to_ms(search_range.0, search_range.1);
+        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            self.span_sources(handle, range, around, wanted.rollups(), &mut windows)?;
+            self.collect_span_sources(
+                handle,
+                range,
+                search_range,
+                predicate.rollup_resolution(),
+                &mut windows,
+            )?;
         }
-        let (first_ms, last_ms) = milliseconds(start_ns, end_ns);
+        let (first_ms, last_ms) = range_to_ms(start_ns, end_ns);
         let window_len_ms = self.core.config.window_ms;
         for (window_ms, sources) in windows.iter().rev() {
             if *window_ms > last_ms || window_ms.saturating_add(window_len_ms) <= first_ms {
                 continue;
             }
-            let rolled_up = match wanted.rollups() {
-                Some(detail) => self.rolled_up(sources, detail)?,
+            let rolled_up = match predicate.rollup_resolution() {
+                Some(resolution) => self.window_rollups(sources, resolution)?,
                 None => BTreeMap::new(),
             };
-            let beside = |source, is_rolled_up| Beside {
+            let new_locator = |source_index, is_rolled_up| TraceLocator {
                 reader: self,
                 windows: &windows,
                 window_ms: *window_ms,
                 from_ms,
-                source,
+                source_index,
                 is_rolled_up,
-                cut: [None; 2],
-                scattered: OnceCell::new(),
-                others: Default::default(),
+                boundary_traces: [None; 2],
+                scattered_traces: OnceCell::new(),
+                other_sources: Default::default(),
             };
-            for RolledUp { rollups, beside: spans } in rolled_up.values() {
-                let parts = rollups.iter().map(|rollup| SpanPart::Rollup(rollup));
-                for part in parts.chain((!spans.is_empty()).then_some(SpanPart::Records(spans))) {
-                    if visit(part, &beside(0, true))?.is_break() {
+            for WindowRollups { rollups, head_spans: spans } in rolled_up.values() {
+                let batches = rollups.iter().map(|rollup| SpanBatch::Rollup(rollup));
+                for batch in batches.chain((!spans.is_empty()).then_some(SpanBatch::Records(spans))) {
+                    if visit(batch, &new_locator(0, true))?.is_break() {
                         return Ok(());
                     }
                 }
             }
-            for (source, of) in sources.iter().enumerate() {
-                if rolled_up.contains_key(&of.shard()) {
+            for (source_index, source) in sources.iter().enumerate() {
+                if rolled_up.contains_key(&source.shard()) {
                     continue;
                 }
-                let mut beside = beside(source, false);
-                let mut goes_on = true;
-                match of {
-                    Source::Head(_, spans) => {
-                        goes_on = visit(SpanPart::Records(spans), &beside)?.is_continue()
+                let mut locator = new_locator(source_index, false);
+                let mut should_continue = true;
+                match source {
+                    SpanSource::Head(_, spans) => {
+                        should_continue = visit(SpanBatch::Records(spans), &locator)?.is_continue()
                     }
                     // Already visited as a roll-up.
-                    Source::Counted(..) => {}
-                    Source::Disk(handle, of, place, sampling) => {
-                        let disk = self.disk(*of, handle.id);
-                        let is_of_failed =
-                            wanted.is_of_failed() && disk.has_block(Section::FailedSpans, *place)?;
-                        let section = if is_of_failed { Section::FailedSpans } else { Section::Spans };
-                        let (from, to) = disk.block_range(section, *place);
-                        let mut each = |block: &[u8]| -> Result<bool, Error> {
+                    SpanSource::HeadRollup(..) => {}
+                    SpanSource::Disk(handle, generation, window_index, sampling) => {
+                        let disk = self.generation_reader(*generation, handle.id);
+                        let reads_error_blocks = predicate.is_errors_only()
+                            && disk.has_block(KeySection::FailedSpans, *window_index)?;
+                        let section =
+                            if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
+                        let (from, to) = disk.block_range(section, *window_index);
+                        let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
                             self.check_cancel()?;
                             if block.is_empty() {
                                 return Ok(true);
                             }
                             let bounds = spans::bounds(block)?;
-                            let is_older = spans::is_older(block);
-                            if bounds.max_ns < start_ns.max(wanted.since_ns()) || bounds.min_ns > end_ns {
+                            let is_legacy = spans::is_legacy(block);
+                            if bounds.max_ns < start_ns.max(predicate.min_start_ns())
+                                || bounds.min_ns > end_ns
+                            {
                                 return Ok(true);
                             }
                             self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
-                            let left;
-                            let (block, is_older) = if sampling.is_empty() {
-                                (block, is_older)
+                            let sampled_block;
+                            let (block, is_legacy) = if sampling.is_empty() {
+                                (block, is_legacy)
                             } else {
                                 // Apply the pending sampling, as compaction will.
-                                left = block::sampled(block, sampling)?;
-                                match &left {
-                                    Some(left) => (&left[..], false),
+                                sampled_block = block::apply_sampling(block, sampling)?;
+                                match &sampled_block {
+                                    Some(sampled_block) => (&sampled_block[..], false),
                                     None => return Ok(true),
                                 }
                             };
-                            let flow = if is_older {
+                            let flow = if is_legacy {
                                 let spans = spans::decode(block)?;
-                                beside.cut = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
-                                visit(SpanPart::Records(&spans), &beside)?
+                                locator.boundary_traces =
+                                    [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
+                                visit(SpanBatch::Records(&spans), &locator)?
                             } else {
                                 let block = Box::new(SpanBlock::read(block)?);
-                                beside.cut = block.cut_traces();
-                                visit(SpanPart::Block(block), &beside)?
+                                locator.boundary_traces = block.boundary_traces();
+                                visit(SpanBatch::Block(block), &locator)?
                             };
-                            goes_on = flow.is_continue();
-                            Ok(goes_on)
+                            should_continue = flow.is_continue();
+                            Ok(should_continue)
                         };
-                        let filtered = if is_of_failed { None } else { disk.blocks_with(wanted, *place)? };
-                        match filtered {
-                            None => disk.scan(keys::DATA, &from, &to, &mut |_, block| each(block))?,
+                        let candidates = if reads_error_blocks {
+                            None
+                        } else {
+                            disk.candidate_blocks(predicate, *window_index)?
+                        };
+                        match candidates {
+                            None => disk.scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block))?,
                             Some(numbers) => {
                                 for number in numbers {
-                                    let block = disk.block(keys::DATA, Section::Spans, number)?;
-                                    if !disk.told(each(&block))? {
+                                    let block = disk.required_block(keys::DATA, KeySection::Spans, number)?;
+                                    if !disk.attribute_corruption(visit_block(&block))? {
                                         break;
                                     }
                                 }
@@ -170,7 +185,7 @@ impl Reader {
                         }
                     }
                 }
-                if !goes_on {
+                if !should_continue {
                     return Ok(());
                 }
             }
@@ -179,7 +194,7 @@ impl Reader {
     }
 }
 
-impl<'a> Beside<'a> {
+impl<'a> TraceLocator<'a> {
     /// Returns the batch's window in nanoseconds. All of its spans start within this range, and no span in a
     /// subsequent batch starts after it.
     #[must_use]
@@ -194,40 +209,45 @@ impl<'a> Beside<'a> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt.
-    pub fn is_alone(&self, id: &TraceId, is_whole: bool) -> Result<bool, Error> {
+    pub fn is_only_in_batch(&self, id: &TraceId, all_windows: bool) -> Result<bool, Error> {
         if self.is_rolled_up {
             return Ok(true);
         }
-        if self.cut.contains(&Some(*id)) {
+        if self.boundary_traces.contains(&Some(*id)) {
             return Ok(false);
         }
-        let Some(own) = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source)) else {
+        let Some(own_source) =
+            self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index))
+        else {
             return Ok(false);
         };
-        if let Source::Disk(handle, of, Some(_), _) = own {
-            let scattered = match self.scattered.get() {
-                Some(scattered) => scattered,
+        if let SpanSource::Disk(handle, generation, Some(_), _) = own_source {
+            let scattered_traces = match self.scattered_traces.get() {
+                Some(scattered_traces) => scattered_traces,
                 None => {
-                    let read = self.reader.disk(*of, handle.id).scattered()?;
-                    self.scattered.get_or_init(|| read)
+                    let loaded = self.reader.generation_reader(*generation, handle.id).scattered_traces()?;
+                    self.scattered_traces.get_or_init(|| loaded)
                 }
             };
-            if scattered.binary_search(id).is_ok() {
+            if scattered_traces.binary_search(id).is_ok() {
                 return Ok(false);
             }
         }
-        for source in self.others[usize::from(is_whole)].get_or_init(|| self.others(own, is_whole)) {
-            let is_there = match source {
-                Source::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
+        for source in self.other_sources[usize::from(all_windows)]
+            .get_or_init(|| self.find_other_sources(own_source, all_windows))
+        {
+            let has_trace = match source {
+                SpanSource::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
                 // This variant is always the only source of its window.
-                Source::Counted(..) => false,
-                Source::Disk(handle, of, ..) => {
-                    let disk = self.reader.disk(*of, handle.id);
+                SpanSource::HeadRollup(..) => false,
+                SpanSource::Disk(handle, generation, ..) => {
+                    let disk = self.reader.generation_reader(*generation, handle.id);
                     // A trace that sampling dropped has an empty block list.
-                    disk.get(keys::INDEX, &keys::trace(disk.prefix(), id))?.is_some_and(|at| !at.is_empty())
+                    disk.get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+                        .is_some_and(|blocks| !blocks.is_empty())
                 }
             };
-            if is_there {
+            if has_trace {
                 return Ok(false);
             }
         }
@@ -242,10 +262,12 @@ impl<'a> Beside<'a> {
     /// [`Error::Corrupt`] if stored data is corrupt.
     pub fn has_older_spans(&self, id: &TraceId) -> Result<bool, Error> {
         let reader = self.reader;
-        let own = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source));
-        let Some(Source::Head(handle, _) | Source::Disk(handle, ..)) = own else { return Ok(false) };
+        let own_source = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index));
+        let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = own_source else {
+            return Ok(false);
+        };
         let generations = {
-            let shard = reader.read(handle)?;
+            let shard = reader.lock_shard(handle)?;
             if let Some(tenant) = shard.registry.find_tenant(&reader.tenant) {
                 let memtables =
                     shard.windows.range(..self.from_ms).flat_map(|(_, window)| window.memtables());
@@ -257,7 +279,7 @@ impl<'a> Beside<'a> {
             reader.intact_span_generations(&shard)
         };
         for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
-            let disk = reader.disk(generation, handle.id);
+            let disk = reader.generation_reader(generation, handle.id);
             if disk
                 .get(keys::INDEX, &keys::trace(disk.prefix(), id))?
                 .is_some_and(|blocks| !blocks.is_empty())
@@ -269,9 +291,12 @@ impl<'a> Beside<'a> {
     }
 
     /// Returns the other sources of the same shard. A trace never spans shards.
-    fn others(&self, own: &Source<'_>, is_whole: bool) -> Vec<&'a Source<'a>> {
-        let windows = self.windows.iter().filter(|(window_ms, _)| is_whole || **window_ms == self.window_ms);
+    fn find_other_sources(&self, own_source: &SpanSource<'_>, all_windows: bool) -> Vec<&'a SpanSource<'a>> {
+        let windows =
+            self.windows.iter().filter(|(window_ms, _)| all_windows || **window_ms == self.window_ms);
         let sources = windows.flat_map(|(_, sources)| sources);
-        sources.filter(|source| source.shard() == own.shard() && !source.is_of(own)).collect()
+        sources
+            .filter(|source| source.shard() == own_source.shard() && !source.is_same_source(own_source))
+            .collect()
     }
 }

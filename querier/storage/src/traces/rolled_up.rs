@@ -5,66 +5,66 @@ use std::sync::Arc;
 
 use tricord_model::{ShardId, SpanRecord};
 
-use super::reader::Source;
-use super::rollup::{Detail, Known, Rollup};
+use super::reader::SpanSource;
+use super::rollup::{ExistingSpans, RollupResolution, SpanRollup};
 use crate::Error;
-use crate::reader::Reader;
+use crate::reader::StoreReader;
 
 /// One shard's data in a window: its roll-ups, and the in-memory spans that they do not count.
-pub(super) struct RolledUp {
-    pub(super) rollups: Vec<Arc<Rollup>>,
-    pub(super) beside: Vec<SpanRecord>,
+pub(super) struct WindowRollups {
+    pub(super) rollups: Vec<Arc<SpanRollup>>,
+    pub(super) head_spans: Vec<SpanRecord>,
 }
 
-impl Reader {
+impl StoreReader {
     /// Returns the roll-ups of each shard that can serve a window at `resolution`. The caller must read the
     /// spans of the other shards.
-    pub(super) fn rolled_up(
+    pub(super) fn window_rollups(
         &self,
-        sources: &[Source<'_>],
-        detail: &Detail,
-    ) -> Result<BTreeMap<ShardId, RolledUp>, Error> {
-        let shards: BTreeSet<ShardId> = sources.iter().map(Source::shard).collect();
+        sources: &[SpanSource<'_>],
+        resolution: &RollupResolution,
+    ) -> Result<BTreeMap<ShardId, WindowRollups>, Error> {
+        let shards: BTreeSet<ShardId> = sources.iter().map(SpanSource::shard).collect();
         let mut found = BTreeMap::new();
         for shard in shards {
             self.check_cancel()?;
-            if let Some(rolled_up) = self.rolled_up_shard(sources, shard, detail)? {
-                found.insert(shard, rolled_up);
+            if let Some(rollups) = self.shard_rollups(sources, shard, resolution)? {
+                found.insert(shard, rollups);
             }
         }
         Ok(found)
     }
 
-    fn rolled_up_shard(
+    fn shard_rollups(
         &self,
-        sources: &[Source<'_>],
+        sources: &[SpanSource<'_>],
         shard: ShardId,
-        detail: &Detail,
-    ) -> Result<Option<RolledUp>, Error> {
-        let (mut disks, mut rollups, mut beside) = (Vec::new(), Vec::new(), Vec::new());
+        resolution: &RollupResolution,
+    ) -> Result<Option<WindowRollups>, Error> {
+        let (mut readers, mut rollups, mut head_spans) = (Vec::new(), Vec::new(), Vec::new());
         for source in sources.iter().filter(|source| source.shard() == shard) {
             match source {
-                Source::Head(_, spans) => beside.extend_from_slice(spans),
-                Source::Counted(_, rollup) => rollups.push(Arc::clone(rollup)),
+                SpanSource::Head(_, spans) => head_spans.extend_from_slice(spans),
+                SpanSource::HeadRollup(_, rollup) => rollups.push(Arc::clone(rollup)),
                 // Pending sampling is ignored, because roll-ups also count the dropped spans.
-                Source::Disk(handle, of, place, _) => {
-                    let disk = self.disk(*of, handle.id);
-                    match disk.rollup_telling(*place, detail)? {
+                SpanSource::Disk(handle, generation, window_index, _) => {
+                    let reader = self.generation_reader(*generation, handle.id);
+                    match reader.rollup_for(*window_index, resolution)? {
                         Some(rollup) => rollups.push(Arc::new(rollup)),
                         None => return Ok(None),
                     }
-                    disks.push(disk);
+                    readers.push(reader);
                 }
             }
         }
         if rollups.is_empty() {
             return Ok(None);
         }
-        if !beside.is_empty() {
-            let ids = beside.iter().map(|span| span.trace_id).collect();
-            let Some(known) = Known::read(&disks, &ids)? else { return Ok(None) };
-            beside.retain(|span| !known.has(span));
+        if !head_spans.is_empty() {
+            let ids = head_spans.iter().map(|span| span.trace_id).collect();
+            let Some(existing) = ExistingSpans::read(&readers, &ids)? else { return Ok(None) };
+            head_spans.retain(|span| !existing.contains(span));
         }
-        Ok(Some(RolledUp { rollups, beside }))
+        Ok(Some(WindowRollups { rollups, head_spans }))
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{Seq, SpanRecord, Tenant, Threshold, TraceId};
+use tricord_model::{SamplingThreshold, Seq, SpanRecord, Tenant, TraceId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::metrics::deletes::Tombstone;
@@ -18,118 +18,124 @@ const HASH_BITS: u32 = 56;
 /// Decides which traces in a time range are kept. The result depends only on the trace ID, so all replicas
 /// agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sampled {
+pub struct SamplingDecision {
     /// The sampling threshold for traces that are not exceptions.
-    rest: Threshold,
+    threshold: SamplingThreshold,
     /// The trace ID hash and weight of each exception, sorted by hash.
-    others: Vec<(u64, u32)>,
+    exceptions: Vec<(u64, u32)>,
 }
 
-fn hash(id: &TraceId) -> u64 {
+fn hash_trace_id(id: &TraceId) -> u64 {
     xxh3_64(&id.0) >> (64 - HASH_BITS)
 }
 
 /// Returns the weight of a trace that was kept with `probability`. The weight is rounded to an integer
 /// pseudorandomly, so that it is correct on average.
 #[must_use]
-pub fn stands_for(id: &TraceId, share: f64) -> u32 {
-    if share <= 0.0 {
+pub fn sampling_weight(id: &TraceId, probability: f64) -> u32 {
+    if probability <= 0.0 {
         return 0;
     }
-    let count = 1.0 / share;
+    let mean_weight = 1.0 / probability;
     // Use the low half of the hash, which is independent of the bits that selected the trace.
-    let part = (xxh3_64(&id.0) as u32) as f64 / f64::from(u32::MAX);
-    let whole = count.floor();
-    (whole as u32).saturating_add(u32::from(part < count - whole)).max(1)
+    let random = (xxh3_64(&id.0) as u32) as f64 / f64::from(u32::MAX);
+    let floor = mean_weight.floor();
+    (floor as u32).saturating_add(u32::from(random < mean_weight - floor)).max(1)
 }
 
 /// Returns whether a trace is selected with `probability`. This uses a hash of the ID, so it is independent
 /// of samplers that used the ID's own random bits.
 #[must_use]
-pub fn is_chosen(id: &TraceId, share: f64) -> bool {
-    const VALUES: u64 = 1 << 32;
-    ((xxh3_64(&id.0) >> 32) as f64) < share * VALUES as f64
+pub fn is_chosen(id: &TraceId, probability: f64) -> bool {
+    const HASH_RANGE: u64 = 1 << 32;
+    ((xxh3_64(&id.0) >> 32) as f64) < probability * HASH_RANGE as f64
 }
 
-impl Sampled {
+impl SamplingDecision {
     /// Keeps the given traces with weight 1, overriding any earlier decision for them.
     pub(crate) fn keep(&mut self, ids: impl IntoIterator<Item = TraceId>) {
-        let others = ids.into_iter().map(|id| (hash(&id), 1));
-        let kept: BTreeMap<u64, u32> = self.others.iter().copied().chain(others).collect();
-        self.others = kept.into_iter().collect();
+        let exceptions = ids.into_iter().map(|id| (hash_trace_id(&id), 1));
+        let merged: BTreeMap<u64, u32> = self.exceptions.iter().copied().chain(exceptions).collect();
+        self.exceptions = merged.into_iter().collect();
     }
 
     /// Creates a decision from a threshold and a list of exceptions with their weights. Weight 0 drops a
     /// trace.
     #[must_use]
-    pub fn new(rest: Threshold, others: impl IntoIterator<Item = (TraceId, u32)>) -> Self {
-        let mut others: Vec<(u64, u32)> = others.into_iter().map(|(id, count)| (hash(&id), count)).collect();
-        others.sort_unstable();
+    pub fn new(threshold: SamplingThreshold, exceptions: impl IntoIterator<Item = (TraceId, u32)>) -> Self {
+        let mut exceptions: Vec<(u64, u32)> =
+            exceptions.into_iter().map(|(id, weight)| (hash_trace_id(&id), weight)).collect();
+        exceptions.sort_unstable();
         // On a hash collision, use the higher weight, because keeping an extra trace is harmless.
-        others.reverse();
-        others.dedup_by_key(|(hash, _)| *hash);
-        others.reverse();
-        Self { rest, others }
+        exceptions.reverse();
+        exceptions.dedup_by_key(|(hash, _)| *hash);
+        exceptions.reverse();
+        Self { threshold, exceptions }
     }
 
     /// Returns the weight of a trace that is not an exception, or 0 if it is dropped.
     #[must_use]
-    pub fn of_rest(rest: Threshold, id: &TraceId) -> u32 {
-        if rest.keeps(id.randomness()) { stands_for(id, rest.share()) } else { 0 }
+    pub fn default_weight(threshold: SamplingThreshold, id: &TraceId) -> u32 {
+        if threshold.keeps(id.randomness()) { sampling_weight(id, threshold.probability()) } else { 0 }
     }
 
     /// Returns the number of traces that a trace represents, including itself, or 0 if it is dropped.
     #[must_use]
-    pub fn count(&self, id: &TraceId) -> u32 {
-        match self.others.binary_search_by_key(&hash(id), |(hash, _)| *hash) {
-            Ok(at) => self.others[at].1,
-            Err(_) => Self::of_rest(self.rest, id),
+    pub fn weight(&self, id: &TraceId) -> u32 {
+        match self.exceptions.binary_search_by_key(&hash_trace_id(id), |(hash, _)| *hash) {
+            Ok(index) => self.exceptions[index].1,
+            Err(_) => Self::default_weight(self.threshold, id),
         }
     }
 
     /// Appends the encoded decision to `out`.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
-        out.u64(self.rest.number());
-        out.u64(self.others.len() as u64);
-        let mut before = 0;
-        for (hash, count) in &self.others {
-            out.u64(hash - before);
-            out.u64(u64::from(*count));
-            before = *hash;
+        out.u64(self.threshold.value());
+        out.u64(self.exceptions.len() as u64);
+        let mut previous_hash = 0;
+        for (hash, weight) in &self.exceptions {
+            out.u64(hash - previous_hash);
+            out.u64(u64::from(*weight));
+            previous_hash = *hash;
         }
     }
 
     /// Decodes the output of [`SamplingDecision::encode`].
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let rest = Threshold::of_number(input.u64()?).ok_or(CodecError::Invalid("a share is too large"))?;
+        let threshold = SamplingThreshold::from_value(input.u64()?)
+            .ok_or(CodecError::Invalid("sampling threshold is out of range"))?;
         let (count, mut hash) = (input.count(2)?, 0u64);
-        let mut others = Vec::with_capacity(count);
+        let mut exceptions = Vec::with_capacity(count);
         for _ in 0..count {
-            hash = hash.checked_add(input.u64()?).ok_or(CodecError::Invalid("a trace has no such hash"))?;
-            others.push((hash, input.u32()?));
+            hash = hash
+                .checked_add(input.u64()?)
+                .ok_or(CodecError::Invalid("trace hash in a sampling decision is out of range"))?;
+            exceptions.push((hash, input.u32()?));
         }
-        Ok(Self { rest, others })
+        Ok(Self { threshold, exceptions })
     }
 }
 
 /// The sampling tombstones that affect a generation or memtable but have not been applied to it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sampling(Arc<[Arc<Tombstone>]>);
+pub(crate) struct PendingSampling(Arc<[Arc<Tombstone>]>);
 
-impl Sampling {
+impl PendingSampling {
     /// Selects the tenant's sampling tombstones that overlap `[from_ms, until_ms]` and follow the WAL entry
     /// `applied_through`.
     pub(crate) fn new<'a>(
-        all: impl Iterator<Item = &'a Arc<Tombstone>>,
+        tombstones: impl Iterator<Item = &'a Arc<Tombstone>>,
         tenant: &Tenant,
-        after: Seq,
+        applied_through: Seq,
         from_ms: i64,
         until_ms: i64,
     ) -> Self {
-        let hides = |one: &&Arc<Tombstone>| {
-            one.hides_traces() && one.tenant == *tenant && one.hides(after, from_ms, until_ms)
+        let hides = |tombstone: &&Arc<Tombstone>| {
+            tombstone.hides_traces()
+                && tombstone.tenant == *tenant
+                && tombstone.may_hide(applied_through, from_ms, until_ms)
         };
-        Self(all.filter(hides).cloned().collect())
+        Self(tombstones.filter(hides).cloned().collect())
     }
 
     /// Returns whether no sampling is pending.
@@ -138,20 +144,26 @@ impl Sampling {
     }
 
     /// Returns whether any of the decisions drops a trace, regardless of its time range.
-    pub(crate) fn leaves_out(&self, id: &TraceId) -> bool {
-        self.0.iter().filter_map(|one| one.sampled.as_ref()).any(|of| of.count(id) == 0)
+    pub(crate) fn drops_trace(&self, id: &TraceId) -> bool {
+        self.0
+            .iter()
+            .filter_map(|tombstone| tombstone.sampled.as_ref())
+            .any(|decision| decision.weight(id) == 0)
     }
 
     /// Returns the weight of a trace's span that starts at `start_ms`, or 0 if it is dropped.
-    pub(crate) fn count(&self, id: &TraceId, start_ms: i64) -> u32 {
-        let of =
-            self.0.iter().filter(|one| (one.deletion.start_ms..=one.deletion.end_ms).contains(&start_ms));
-        of.filter_map(|one| one.sampled.as_ref()).fold(1, |count, of| count.saturating_mul(of.count(id)))
+    pub(crate) fn weight(&self, id: &TraceId, start_ms: i64) -> u32 {
+        let applicable = self.0.iter().filter(|tombstone| {
+            (tombstone.deletion.start_ms..=tombstone.deletion.end_ms).contains(&start_ms)
+        });
+        applicable
+            .filter_map(|tombstone| tombstone.sampled.as_ref())
+            .fold(1, |weight, decision| weight.saturating_mul(decision.weight(id)))
     }
 
     /// Returns whether a span is kept.
     pub(crate) fn keeps(&self, span: &SpanRecord) -> bool {
-        self.is_empty() || self.count(&span.trace_id, span.start_ms()) > 0
+        self.is_empty() || self.weight(&span.trace_id, span.start_ms()) > 0
     }
 
     /// Removes the spans of dropped traces.
@@ -174,29 +186,31 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_stands_for_all() {
-        for share in [1.0, 0.3, 0.05] {
-            let sampled = Sampled::new(Threshold::of_share(share), []);
-            let counts: Vec<u32> = (0..20_000).map(|number| sampled.count(&id(number))).collect();
-            let kept = counts.iter().filter(|count| **count > 0).count() as f64 / 20_000.0;
-            let all = counts.iter().sum::<u32>() as f64 / 20_000.0;
-            assert!((kept / share - 1.0).abs() < 0.1, "{kept} for {share}");
-            assert!((all - 1.0).abs() < 0.1, "{all} for {share}");
+    fn weights_estimate_total_trace_count() {
+        for probability in [1.0, 0.3, 0.05] {
+            let decision = SamplingDecision::new(SamplingThreshold::from_probability(probability), []);
+            let weights: Vec<u32> = (0..20_000).map(|number| decision.weight(&id(number))).collect();
+            let kept_share = weights.iter().filter(|weight| **weight > 0).count() as f64 / 20_000.0;
+            let weighted_share = weights.iter().sum::<u32>() as f64 / 20_000.0;
+            assert!((kept_share / probability - 1.0).abs() < 0.1, "{kept_share} for {probability}");
+            assert!((weighted_share - 1.0).abs() < 0.1, "{weighted_share} for {probability}");
         }
     }
 
     #[test]
-    fn others_are_told_apart() {
-        let others = (0..1000).map(|number| (id(number), number as u32 % 3));
-        let sampled = Sampled::new(Threshold::NONE, others);
+    fn exceptions_round_trip() {
+        let exceptions = (0..1000).map(|number| (id(number), number as u32 % 3));
+        let decision = SamplingDecision::new(SamplingThreshold::NONE, exceptions);
         let mut bytes = Vec::new();
-        sampled.encode(&mut Writer::new(&mut bytes));
+        decision.encode(&mut Writer::new(&mut bytes));
         let mut input = Reader::new(&bytes);
-        let back = Sampled::decode(&mut input).unwrap();
+        let decoded = SamplingDecision::decode(&mut input).unwrap();
         assert!(input.is_empty());
-        assert_eq!(back, sampled);
-        (0..1000).for_each(|number| assert_eq!(back.count(&id(number)), number as u32 % 3));
-        assert!((1000..2000).all(|number| back.count(&id(number)) == 0));
-        assert!((0..bytes.len()).all(|end| Sampled::decode(&mut Reader::new(&bytes[..end])).is_err()));
+        assert_eq!(decoded, decision);
+        (0..1000).for_each(|number| assert_eq!(decoded.weight(&id(number)), number as u32 % 3));
+        assert!((1000..2000).all(|number| decoded.weight(&id(number)) == 0));
+        assert!(
+            (0..bytes.len()).all(|end| SamplingDecision::decode(&mut Reader::new(&bytes[..end])).is_err())
+        );
     }
 }

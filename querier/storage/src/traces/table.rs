@@ -5,46 +5,46 @@ use std::collections::BTreeMap;
 use tricord_model::{SpanRecord, TraceId};
 
 use super::long_spans::LongSpan;
-use super::rollup::Counter;
+use super::rollup::RollupBuilder;
 use crate::metrics::registry::FastMap;
 
 /// Memory per span in addition to its encoded message.
-const SPAN_BYTES: usize = 256;
+const SPAN_OVERHEAD_BYTES: usize = 256;
 /// Duplicates are not detected in a trace with more spans than this. The tenant's counts are discarded
 /// instead.
-const MAX_COMPARED: usize = 1024;
+const MAX_DEDUP_SPANS: usize = 1024;
 
 /// The trace data of a memtable.
 #[derive(Clone, Default)]
-pub(crate) struct Table {
+pub(crate) struct SpanTable {
     /// Spans by tenant and trace.
     pub(crate) spans: BTreeMap<u32, FastMap<TraceId, Vec<SpanRecord>>>,
     /// Deduplicated span counts by tenant, or `None` if a trace was too large to deduplicate.
-    pub(crate) counts: BTreeMap<u32, Option<Counter>>,
+    pub(crate) counts: BTreeMap<u32, Option<RollupBuilder>>,
     /// Long spans by tenant. They are also in `spans`.
     pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
     /// Estimated memory usage in bytes.
     pub(crate) bytes: usize,
 }
 
-impl Table {
+impl SpanTable {
     /// Appends a span.
     pub(crate) fn push(&mut self, tenant: u32, span: SpanRecord) {
-        self.bytes += SPAN_BYTES + span.span.len();
-        if let Some(long) = LongSpan::from_record(&span) {
-            self.long_spans.entry(tenant).or_default().push(long);
+        self.bytes += SPAN_OVERHEAD_BYTES + span.span.len();
+        if let Some(long_span) = LongSpan::from_record(&span) {
+            self.long_spans.entry(tenant).or_default().push(long_span);
         }
         let trace = self.spans.entry(tenant).or_default().entry(span.trace_id).or_default();
-        let counts = self.counts.entry(tenant).or_insert_with(|| Some(Counter::default()));
-        if trace.len() > MAX_COMPARED {
+        let counts = self.counts.entry(tenant).or_insert_with(|| Some(RollupBuilder::default()));
+        if trace.len() > MAX_DEDUP_SPANS {
             *counts = None;
         }
         // Compare the IDs first, which is cheap and rules out most spans.
-        let is_there = |trace: &[SpanRecord]| {
+        let is_duplicate = |trace: &[SpanRecord]| {
             let id = u64::from_ne_bytes(span.span_id);
-            trace.iter().any(|one| u64::from_ne_bytes(one.span_id) == id && *one == span)
+            trace.iter().any(|existing| u64::from_ne_bytes(existing.span_id) == id && *existing == span)
         };
-        if let Some(counter) = counts.as_mut().filter(|_| !is_there(trace)) {
+        if let Some(counter) = counts.as_mut().filter(|_| !is_duplicate(trace)) {
             counter.add(&span);
         }
         trace.push(span);

@@ -6,93 +6,99 @@ use std::hash::BuildHasher;
 use foldhash::fast::RandomState;
 use tricord_model::{SpanRecord, Tenant, TraceId};
 
-use super::block::{Encoded, Left};
-use super::rollup::{Counter, FINEST, Rollup};
-use super::{Sampling, spans};
+use super::block::{EncodedBlock, RetainedSpans};
+use super::rollup::{FINEST_LEVEL, RollupBuilder, SpanRollup};
+use super::{PendingSampling, spans};
 use crate::Error;
-use crate::window::compact::{Builder, ShardSources};
+use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
 use crate::window::keys;
 
 /// Maps the blocks of one source window to blocks of the compacted generation.
-pub(super) enum Moved {
+pub(super) enum BlockRemap {
     /// The blocks were copied. Add this offset to their numbers.
-    By(u32),
+    Offset(u32),
     /// The blocks were rewritten. Holds the first blocks of each retained trace.
-    To(HashMap<TraceId, Vec<u32>, RandomState>),
+    Rewritten(HashMap<TraceId, Vec<u32>, RandomState>),
 }
 
 /// The result of applying sampling to one source window.
-pub(super) struct Thinned {
-    pub(super) moved: Moved,
+pub(super) struct SampledBlocks {
+    pub(super) remap: BlockRemap,
     /// The number of blocks written.
-    pub(super) blocks: u32,
+    pub(super) block_count: u32,
     /// The number of spans dropped by sampling or as duplicates.
-    pub(super) left_out: u64,
+    pub(super) dropped_spans: u64,
 }
 
 /// Receives a block number and the block.
-type Put<'p> = &'p mut dyn FnMut(u32, Encoded) -> Result<(), Error>;
+type BlockSink<'p> = &'p mut dyn FnMut(u32, EncodedBlock) -> Result<(), Error>;
 
 /// Rewrites the blocks in the key range `[from, to)` with only the retained traces, numbering them from
 /// `first_block`.
-pub(super) fn thin(
-    disk: &GenerationReader<'_>,
+pub(super) fn write_sampled_blocks(
+    reader: &GenerationReader<'_>,
     (from, to): (&[u8], &[u8]),
-    sampling: &Sampling,
-    first: u32,
-    put: Put<'_>,
-) -> Result<Thinned, Error> {
-    let (mut begins, mut blocks, mut left_out) = (HashMap::default(), 0, 0);
+    sampling: &PendingSampling,
+    first_block: u32,
+    put: BlockSink<'_>,
+) -> Result<SampledBlocks, Error> {
+    let (mut first_blocks, mut block_count, mut dropped_spans) = (HashMap::default(), 0, 0);
     // The trace that continues from the last block written.
-    let mut going_on = None;
-    let mut write = |left: &mut Left| -> Result<(), Error> {
-        left_out += left.left_out;
-        if !left.is_empty() {
-            let (number, is_begun) = (first + blocks, left.set_begun(going_on));
-            for id in left.ids().skip(usize::from(is_begun)) {
-                begins.entry(id).or_insert_with(Vec::new).push(number);
+    let mut continuing_trace = None;
+    let mut write = |retained: &mut RetainedSpans| -> Result<(), Error> {
+        dropped_spans += retained.dropped_spans;
+        if !retained.is_empty() {
+            let (number, is_continued) =
+                (first_block + block_count, retained.link_to_previous(continuing_trace));
+            for id in retained.trace_ids().skip(usize::from(is_continued)) {
+                first_blocks.entry(id).or_insert_with(Vec::new).push(number);
             }
-            going_on = left.goes_on();
-            let (block, twice) = left.encode()?;
-            left_out += twice;
+            continuing_trace = retained.continuing_trace();
+            let (block, duplicates) = retained.encode()?;
+            dropped_spans += duplicates;
             put(number, block)?;
-            blocks += 1;
+            block_count += 1;
         }
-        *left = Left::default();
+        *retained = RetainedSpans::default();
         Ok(())
     };
-    let mut left = Left::default();
-    disk.scan(keys::DATA, from, to, &mut |_, block| {
+    let mut retained = RetainedSpans::default();
+    reader.scan(keys::DATA, from, to, &mut |_, block| {
         if !block.is_empty() {
-            left.add(block, sampling)?;
+            retained.add_block(block, sampling)?;
         }
-        if left.bytes >= spans::BLOCK_BYTES { write(&mut left).map(|()| true) } else { Ok(true) }
+        if retained.bytes >= spans::TARGET_BLOCK_BYTES {
+            write(&mut retained).map(|()| true)
+        } else {
+            Ok(true)
+        }
     })?;
-    write(&mut left)?;
-    Ok(Thinned { moved: Moved::To(begins), blocks, left_out })
+    write(&mut retained)?;
+    Ok(SampledBlocks { remap: BlockRemap::Rewritten(first_blocks), block_count, dropped_spans })
 }
 
-impl Builder<'_, '_> {
+impl CompactionWriter<'_, '_> {
     /// Builds a roll-up for the sources of a window that have none. It includes the spans that pending
     /// sampling will drop.
     pub(super) fn count_spans(
         &self,
-        part: &ShardSources,
+        shard_sources: &ShardSources,
         tenant: &Tenant,
         window: usize,
-    ) -> Result<Rollup, Error> {
-        let (mut counter, mut seen) = (Counter::default(), HashSet::<u64, RandomState>::default());
+    ) -> Result<SpanRollup, Error> {
+        let (mut counter, mut seen) = (RollupBuilder::default(), HashSet::<u64, RandomState>::default());
         let mut add = |span: &SpanRecord| {
-            let whole = (span.trace_id, span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);
-            let hash = seen.hasher().hash_one(whole);
+            let identity =
+                (span.trace_id, span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);
+            let hash = seen.hasher().hash_one(identity);
             if seen.insert(hash) {
                 counter.add(span);
             }
         };
-        for (disk, place, _) in self.disks(part, tenant, window) {
-            if disk.rollup(place, FINEST)?.is_none() {
-                disk.span_blocks(place, 0, u64::MAX, &mut |spans| {
+        for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+            if reader.rollup(window_index, FINEST_LEVEL)?.is_none() {
+                reader.scan_span_blocks(window_index, 0, u64::MAX, &mut |spans| {
                     spans.iter().for_each(&mut add);
                     Ok(true)
                 })?;
@@ -103,28 +109,36 @@ impl Builder<'_, '_> {
 
     /// Returns a reader for each source generation that covers a window, with the window's index in that
     /// generation and the pending sampling.
-    pub(super) fn disks<'d>(
+    pub(super) fn window_readers<'d>(
         &'d self,
-        part: &'d ShardSources,
+        shard_sources: &'d ShardSources,
         tenant: &'d Tenant,
         window: usize,
-    ) -> impl Iterator<Item = (GenerationReader<'d>, Option<u16>, Sampling)> + 'd {
+    ) -> impl Iterator<Item = (GenerationReader<'d>, Option<u16>, PendingSampling)> + 'd {
         let window_len_ms = self.core.config.window_ms;
         let start_ms = self.plan.start_ms.saturating_add(window_len_ms.saturating_mul(window as i64));
         let until_ms = start_ms.saturating_add(window_len_ms - 1);
-        part.sources.iter().filter_map(move |of| {
-            let first = self.plan.place(of.0, window_len_ms);
-            let place = window.checked_sub(first).filter(|at| *at < usize::from(of.1.windows))?;
-            let disk = GenerationReader::new(
+        shard_sources.sources.iter().filter_map(move |generation| {
+            let first_window = self.plan.window_index(generation.0, window_len_ms);
+            let window_index = window
+                .checked_sub(first_window)
+                .filter(|index| *index < usize::from(generation.1.window_count))?;
+            let reader = GenerationReader::new(
                 self.core.read_context(),
                 &self.cache,
-                *of,
-                part.handle.id,
+                *generation,
+                shard_sources.handle.id,
                 tenant,
-                &self.bytes,
+                &self.bytes_read,
             );
-            let sampling = Sampling::new(part.deletes.iter(), tenant, of.1.deleted, start_ms, until_ms);
-            Some((disk, of.1.is_merged.then_some(place as u16), sampling))
+            let sampling = PendingSampling::new(
+                shard_sources.tombstones.iter(),
+                tenant,
+                generation.1.deletes_applied_through,
+                start_ms,
+                until_ms,
+            );
+            Some((reader, generation.1.is_compacted.then_some(window_index as u16), sampling))
         })
     }
 }

@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use crate::Error;
 
 /// Reads from an open file, given an offset and a length.
-pub type ReadAt<'a> = Box<dyn Fn(u64, usize) -> Result<Vec<u8>, Error> + 'a>;
+pub type ReadAtFn<'a> = Box<dyn Fn(u64, usize) -> Result<Vec<u8>, Error> + 'a>;
 
 /// The file system operations that the WAL needs.
-pub trait Files: Send + Sync {
+pub trait WalFileSystem: Send + Sync {
     /// Creates a directory durably.
     fn create_dir(&self, dir: &Path) -> Result<(), Error>;
     /// Lists the files in a directory.
     fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error>;
     /// Creates an empty file.
-    fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error>;
+    fn create(&self, path: &Path) -> Result<Box<dyn WalFile>, Error>;
     /// Opens a file to append at offset `len`. Nothing is changed on disk.
-    fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error>;
+    fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn WalFile>, Error>;
     /// Reads an entire file.
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error>;
     /// Reads `len` bytes at `offset`.
@@ -29,7 +29,7 @@ pub trait Files: Send + Sync {
         Ok(Box::new(Cursor::new(self.read(path)?)))
     }
     /// Opens a file for repeated random access.
-    fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
+    fn reader(&self, path: &Path) -> Result<ReadAtFn<'_>, Error> {
         let path = path.to_owned();
         Ok(Box::new(move |offset, len| self.read_at(&path, offset, len)))
     }
@@ -40,7 +40,7 @@ pub trait Files: Send + Sync {
 }
 
 /// A file that is open for appending.
-pub trait LogFile: Send {
+pub trait WalFile: Send {
     /// Appends bytes.
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
     /// Makes everything appended durable.
@@ -54,46 +54,46 @@ pub trait LogFile: Send {
 }
 
 /// The operating system's file system.
-pub struct RealFiles;
+pub struct OsFileSystem;
 
 /// Zeros that are written ahead of the appended data. Overwriting them changes neither the file length nor
 /// the block allocation, which halves the fsync time.
-static AHEAD: [u8; 512 << 10] = [0; 512 << 10];
+static PREALLOCATION_ZEROS: [u8; 512 << 10] = [0; 512 << 10];
 /// Larger appends do not preallocate. Metadata is a small part of their fsync time, and writing twice would
 /// cost more.
-const MAX_SMALL_BYTES: usize = 96 << 10;
+const MAX_PREALLOCATING_APPEND_BYTES: usize = 96 << 10;
 
-struct RealFile {
+struct OsFile {
     file: File,
     path: PathBuf,
     /// The end of the appended data.
     len: u64,
     /// The end of the preallocated zeros.
-    zeroed: u64,
+    preallocated_len: u64,
 }
 
-impl Files for RealFiles {
+impl WalFileSystem for OsFileSystem {
     fn create_dir(&self, dir: &Path) -> Result<(), Error> {
-        std::fs::create_dir_all(dir).map_err(|error| Error::io("make directory", dir, &error))?;
+        std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
         dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error> {
-        let failed = |error: std::io::Error| Error::io("list", dir, &error);
-        let entries = std::fs::read_dir(dir).map_err(failed)?;
-        entries.map(|entry| entry.map(|entry| entry.path()).map_err(failed)).collect()
+        let list_error = |error: std::io::Error| Error::io("list", dir, &error);
+        let entries = std::fs::read_dir(dir).map_err(list_error)?;
+        entries.map(|entry| entry.map(|entry| entry.path()).map_err(list_error)).collect()
     }
 
-    fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error> {
+    fn create(&self, path: &Path) -> Result<Box<dyn WalFile>, Error> {
         let file = OpenOptions::new().write(true).create_new(true).open(path);
         let file = file.map_err(|error| Error::io("create", path, &error))?;
-        Ok(Box::new(RealFile { file, path: path.to_owned(), len: 0, zeroed: 0 }))
+        Ok(Box::new(OsFile { file, path: path.to_owned(), len: 0, preallocated_len: 0 }))
     }
 
-    fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error> {
+    fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn WalFile>, Error> {
         let file = OpenOptions::new().write(true).open(path);
         let file = file.map_err(|error| Error::io("open", path, &error))?;
-        Ok(Box::new(RealFile { file, path: path.to_owned(), len, zeroed: len }))
+        Ok(Box::new(OsFile { file, path: path.to_owned(), len, preallocated_len: len }))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error> {
@@ -108,7 +108,7 @@ impl Files for RealFiles {
         self.reader(path)?(offset, len)
     }
 
-    fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
+    fn reader(&self, path: &Path) -> Result<ReadAtFn<'_>, Error> {
         let file = File::open(path).map_err(|error| Error::io("read", path, &error))?;
         let path = path.to_owned();
         Ok(Box::new(move |offset, len| {
@@ -129,15 +129,15 @@ impl Files for RealFiles {
     }
 }
 
-impl LogFile for RealFile {
+impl WalFile for OsFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.file.write_all_at(bytes, self.len).map_err(|error| Error::io("write", &self.path, &error))?;
         let is_first = self.len == 0;
         self.len += bytes.len() as u64;
-        if self.len > self.zeroed && bytes.len() <= MAX_SMALL_BYTES && !is_first {
+        if self.len > self.preallocated_len && bytes.len() <= MAX_PREALLOCATING_APPEND_BYTES && !is_first {
             // Ignore errors: a disk without space for the zeros may still have space for the next entries.
-            let _ = self.file.write_all_at(&AHEAD, self.len);
-            self.zeroed = self.len + AHEAD.len() as u64;
+            let _ = self.file.write_all_at(&PREALLOCATION_ZEROS, self.len);
+            self.preallocated_len = self.len + PREALLOCATION_ZEROS.len() as u64;
         }
         Ok(())
     }
@@ -148,12 +148,12 @@ impl LogFile for RealFile {
 
     fn truncate(&mut self, len: u64) -> Result<(), Error> {
         self.file.set_len(len).map_err(|error| Error::io("truncate", &self.path, &error))?;
-        (self.len, self.zeroed) = (len, len);
+        (self.len, self.preallocated_len) = (len, len);
         Ok(())
     }
 
     fn finish(&mut self) -> Result<(), Error> {
-        if self.zeroed > self.len {
+        if self.preallocated_len > self.len {
             self.truncate(self.len)?;
             self.sync()?;
         }

@@ -3,22 +3,22 @@
 
 use std::collections::VecDeque;
 
-use super::index::Place;
+use super::index::EntryLocation;
 
 /// Locations per page. With allocator overhead, a page is just under 4 KiB.
-const PAGE: usize = if cfg!(test) { 3 } else { 255 };
+const PAGE_LEN: usize = if cfg!(test) { 3 } else { 255 };
 
 /// The locations of one shard's entries, in sequence order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Places {
+pub(super) struct LocationQueue {
     /// All pages except the last are full.
-    pages: VecDeque<Vec<Place>>,
+    pages: VecDeque<Vec<EntryLocation>>,
     /// The number of dropped locations at the start of the first page.
-    gone: usize,
+    dropped: usize,
     len: usize,
 }
 
-impl Places {
+impl LocationQueue {
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -27,12 +27,12 @@ impl Places {
         self.len == 0
     }
 
-    pub(super) fn push(&mut self, place: Place) {
-        match self.pages.back_mut().filter(|last| last.len() < PAGE) {
-            Some(last) => last.push(place),
+    pub(super) fn push(&mut self, location: EntryLocation) {
+        match self.pages.back_mut().filter(|last| last.len() < PAGE_LEN) {
+            Some(last) => last.push(location),
             None => {
-                self.pages.push_back(Vec::with_capacity(PAGE));
-                return self.push(place);
+                self.pages.push_back(Vec::with_capacity(PAGE_LEN));
+                return self.push(location);
             }
         }
         self.len += 1;
@@ -41,32 +41,36 @@ impl Places {
     /// Keeps the first `len` locations.
     pub(super) fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
-        let end = self.gone + self.len;
-        self.pages.truncate(end.div_ceil(PAGE));
-        self.pages.get_mut(end / PAGE).into_iter().for_each(|last| last.truncate(end % PAGE));
+        let end = self.dropped + self.len;
+        self.pages.truncate(end.div_ceil(PAGE_LEN));
+        self.pages.get_mut(end / PAGE_LEN).into_iter().for_each(|last| last.truncate(end % PAGE_LEN));
     }
 
     /// Drops the first `count` locations.
     pub(super) fn drop_first(&mut self, count: usize) {
         let count = count.min(self.len);
-        let gone = self.gone + count;
-        self.pages.drain(..gone / PAGE);
-        (self.gone, self.len) = (gone % PAGE, self.len - count);
+        let dropped = self.dropped + count;
+        self.pages.drain(..dropped / PAGE_LEN);
+        (self.dropped, self.len) = (dropped % PAGE_LEN, self.len - count);
     }
 
     /// Iterates over the locations, skipping the first `count`.
-    pub(super) fn after(&self, count: usize) -> impl Iterator<Item = &Place> {
-        let from = self.gone + count.min(self.len);
-        self.pages.range(from / PAGE..).flatten().skip(from % PAGE)
+    pub(super) fn iter_from(&self, count: usize) -> impl Iterator<Item = &EntryLocation> {
+        let from = self.dropped + count.min(self.len);
+        self.pages.range(from / PAGE_LEN..).flatten().skip(from % PAGE_LEN)
     }
 
     /// Returns the index of the first location for which `predicate` is false, like
     /// [`slice::partition_point`].
-    pub(super) fn partition_point(&self, is_so: impl Fn(&Place) -> bool) -> usize {
-        let whole = self.pages.partition_point(|page| page.len() == PAGE && page.last().is_some_and(&is_so));
-        let gone = if whole == 0 { self.gone } else { 0 };
-        let in_next = self.pages.get(whole).map_or(0, |page| gone + page[gone..].partition_point(is_so));
-        whole * PAGE + in_next - self.gone
+    pub(super) fn partition_point(&self, predicate: impl Fn(&EntryLocation) -> bool) -> usize {
+        let matching_pages =
+            self.pages.partition_point(|page| page.len() == PAGE_LEN && page.last().is_some_and(&predicate));
+        let dropped = if matching_pages == 0 { self.dropped } else { 0 };
+        let in_next_page = self
+            .pages
+            .get(matching_pages)
+            .map_or(0, |page| dropped + page[dropped..].partition_point(predicate));
+        matching_pages * PAGE_LEN + in_next_page - self.dropped
     }
 }
 
@@ -78,21 +82,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_queue(steps in prop::collection::vec((0u8..8, 0usize..9), 0..100)) {
-            let (mut places, mut plain) = (Places::default(), Vec::new());
-            for (segment, (what, count)) in (0..).zip(steps) {
-                match what {
-                    0 => (places.truncate(count), plain.truncate(count)),
-                    1 => (places.drop_first(count), drop(plain.drain(..count.min(plain.len())))),
+        fn behaves_like_a_vec(steps in prop::collection::vec((0u8..8, 0usize..9), 0..100)) {
+            let (mut queue, mut model) = (LocationQueue::default(), Vec::new());
+            for (segment, (operation, count)) in (0..).zip(steps) {
+                match operation {
+                    0 => (queue.truncate(count), model.truncate(count)),
+                    1 => (queue.drop_first(count), drop(model.drain(..count.min(model.len())))),
                     _ => {
-                        let place = Place { segment, offset: 0, len: 0 };
-                        (places.push(place), plain.push(place))
+                        let location = EntryLocation { segment, offset: 0, len: 0 };
+                        (queue.push(location), model.push(location))
                     }
                 };
-                prop_assert_eq!(places.len(), plain.len());
-                prop_assert!(places.after(count).eq(plain.iter().skip(count)));
-                let is_early = |place: &Place| place.segment + (count as u64) < segment + 2;
-                prop_assert_eq!(places.partition_point(is_early), plain.partition_point(is_early));
+                prop_assert_eq!(queue.len(), model.len());
+                prop_assert!(queue.iter_from(count).eq(model.iter().skip(count)));
+                let is_early = |location: &EntryLocation| location.segment + (count as u64) < segment + 2;
+                prop_assert_eq!(queue.partition_point(is_early), model.partition_point(is_early));
             }
         }
     }

@@ -7,24 +7,24 @@
 use bytes::Bytes;
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::Entry;
+use crate::WalEntry;
 
 /// The type of a WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RecordKind {
     /// An entry of a shard.
     Entry,
     /// Discards the shard's entries after `seq`.
-    Cut,
+    Truncate,
     /// Discards all earlier records of the shard. Its entries restart after `seq`.
     Reset,
 }
 
 /// A record without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Record {
+pub(crate) struct RecordHeader {
     /// The record type.
-    pub(crate) kind: Kind,
+    pub(crate) kind: RecordKind,
     /// The shard that the record belongs to.
     pub(crate) shard: ShardId,
     /// The sequence number within the shard.
@@ -46,28 +46,28 @@ const BODY_HEADER_BYTES: usize = 1 + 4 + 8 + 8;
 /// Limits the allocation that a corrupt length can cause.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 256 << 20;
 
-impl Record {
+impl RecordHeader {
     /// Combines the header with its payload.
-    pub(crate) fn entry(&self, payload: Bytes) -> Entry {
-        Entry { shard: self.shard, seq: self.seq, epoch: self.epoch, payload }
+    pub(crate) fn to_entry(&self, payload: Bytes) -> WalEntry {
+        WalEntry { shard: self.shard, seq: self.seq, epoch: self.epoch, payload }
     }
 }
 
 /// Set in the kind byte of the first record after a sync.
-const AFTER_SYNC: u8 = 0x80;
+const AFTER_SYNC_FLAG: u8 = 0x80;
 
 /// Appends a record and returns its length in bytes.
-pub(crate) fn write(out: &mut Vec<u8>, kind: Kind, after_sync: bool, entry: &Entry) -> u32 {
-    let Entry { shard, seq, epoch, payload } = entry;
+pub(crate) fn write(out: &mut Vec<u8>, kind: RecordKind, after_sync: bool, entry: &WalEntry) -> u32 {
+    let WalEntry { shard, seq, epoch, payload } = entry;
     let start = out.len();
     out.extend_from_slice(&((BODY_HEADER_BYTES + payload.len()) as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
     let number = match kind {
-        Kind::Entry => 1,
-        Kind::Cut => 2,
-        Kind::Reset => 3,
+        RecordKind::Entry => 1,
+        RecordKind::Truncate => 2,
+        RecordKind::Reset => 3,
     };
-    out.push(if after_sync { number | AFTER_SYNC } else { number });
+    out.push(if after_sync { number | AFTER_SYNC_FLAG } else { number });
     out.extend_from_slice(&shard.0.to_le_bytes());
     out.extend_from_slice(&seq.0.to_le_bytes());
     out.extend_from_slice(&epoch.0.to_le_bytes());
@@ -83,43 +83,43 @@ fn checksum(len: &[u8], body: &[u8]) -> u32 {
 
 /// Returns whether `bytes` starts with a plausible kind, sequence number and epoch. This is a cheap filter
 /// for finding the next record in corrupt data, where computing a checksum at every offset would be too slow.
-pub(crate) fn may_begin(bytes: &[u8]) -> bool {
+pub(crate) fn is_plausible_header(bytes: &[u8]) -> bool {
     let Some(header) = bytes.get(8..HEADER_BYTES) else { return false };
     let is_small = |number: &[u8]| number.iter().skip(6).all(|byte| *byte == 0);
-    matches!(header.first().map(|kind| kind & !AFTER_SYNC), Some(1..=3))
+    matches!(header.first().map(|kind| kind & !AFTER_SYNC_FLAG), Some(1..=3))
         && header.get(5..13).is_some_and(is_small)
         && header.get(13..21).is_some_and(is_small)
 }
 
 /// Returns the total size of the record at the start of `bytes`, or `None` if its length field is truncated
 /// or invalid.
-pub(crate) fn claimed_len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn declared_len(bytes: &[u8]) -> Option<usize> {
     let body_len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (BODY_HEADER_BYTES..=BODY_HEADER_BYTES + MAX_PAYLOAD_BYTES).contains(&body_len).then_some(8 + body_len)
 }
 
 /// Parses and verifies the record at the start of `bytes`. The returned `offset` is 0.
-pub(crate) fn parse(bytes: &[u8]) -> Result<(Record, &[u8]), &'static str> {
-    let (len, rest) = bytes.split_first_chunk::<4>().ok_or("a record's header is cut off")?;
-    let (crc, rest) = rest.split_first_chunk::<4>().ok_or("a record's header is cut off")?;
-    let body_len = claimed_len(len).ok_or("a record's length is impossible")? - 8;
-    let body = rest.get(..body_len).ok_or("a record is cut off")?;
+pub(crate) fn parse(bytes: &[u8]) -> Result<(RecordHeader, &[u8]), &'static str> {
+    let (len, rest) = bytes.split_first_chunk::<4>().ok_or("record header is truncated")?;
+    let (crc, rest) = rest.split_first_chunk::<4>().ok_or("record header is truncated")?;
+    let body_len = declared_len(len).ok_or("record length is invalid")? - 8;
+    let body = rest.get(..body_len).ok_or("record is truncated")?;
     if checksum(len, body) != u32::from_le_bytes(*crc) {
-        return Err("a record's checksum does not match");
+        return Err("record checksum does not match");
     }
-    let cut = "a record's header is cut off";
-    let (kind, body) = body.split_first().ok_or(cut)?;
-    let (shard, body) = body.split_first_chunk::<4>().ok_or(cut)?;
-    let (seq, body) = body.split_first_chunk::<8>().ok_or(cut)?;
-    let (epoch, payload) = body.split_first_chunk::<8>().ok_or(cut)?;
-    let after_sync = kind & AFTER_SYNC != 0;
-    let kind = match kind & !AFTER_SYNC {
-        1 => Kind::Entry,
-        2 => Kind::Cut,
-        3 => Kind::Reset,
-        _ => return Err("a record's kind is unknown: it may be of a newer build"),
+    let truncated = "record header is truncated";
+    let (kind, body) = body.split_first().ok_or(truncated)?;
+    let (shard, body) = body.split_first_chunk::<4>().ok_or(truncated)?;
+    let (seq, body) = body.split_first_chunk::<8>().ok_or(truncated)?;
+    let (epoch, payload) = body.split_first_chunk::<8>().ok_or(truncated)?;
+    let after_sync = kind & AFTER_SYNC_FLAG != 0;
+    let kind = match kind & !AFTER_SYNC_FLAG {
+        1 => RecordKind::Entry,
+        2 => RecordKind::Truncate,
+        3 => RecordKind::Reset,
+        _ => return Err("record kind is unknown; it may have been written by a newer release"),
     };
-    let record = Record {
+    let record = RecordHeader {
         kind,
         shard: ShardId(u32::from_le_bytes(*shard)),
         seq: Seq(u64::from_le_bytes(*seq)),

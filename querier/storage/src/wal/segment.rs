@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use tricord_model::ShardId;
 
-use super::files::Files;
-use super::index::Place;
-use super::record::{self, Kind, Record};
-use super::{Checked, summary};
+use super::files::WalFileSystem;
+use super::index::EntryLocation;
+use super::record::{self, RecordHeader, RecordKind};
+use super::{VerifyMode, summary};
 use crate::parallel::parallel_map;
-use crate::{Entry, Error};
+use crate::{Error, WalEntry};
 
 /// The first bytes of every segment; the last one is the version.
 pub(crate) const MAGIC: &[u8; 8] = b"TRCLOG\0\x01";
 
 /// A segment file.
 #[derive(Clone, Debug)]
-pub(crate) struct Segment {
+pub(crate) struct SegmentFile {
     /// The segment number. Segments are read in ascending order.
     pub(crate) number: u64,
     /// The file path.
@@ -29,9 +29,9 @@ pub(crate) struct Segment {
 }
 
 /// The result of scanning a segment.
-pub(crate) struct Scanned {
+pub(crate) struct SegmentScan {
     /// The records, in file order.
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Vec<RecordHeader>,
     /// The valid length in bytes. Anything after it is a torn tail.
     pub(crate) len: u64,
 }
@@ -41,19 +41,19 @@ pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the segments in a directory in ascending order. Fails if their numbers have a gap.
-pub(crate) fn list(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error> {
+pub(crate) fn list(files: &dyn WalFileSystem, dir: &Path) -> Result<Vec<SegmentFile>, Error> {
     let mut segments = Vec::new();
     for path in files.list(dir)? {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let Some(number) = name.strip_suffix(".log").and_then(|number| number.parse().ok()) else { continue };
-        segments.push(Segment { number, path, len: 0 });
+        segments.push(SegmentFile { number, path, len: 0 });
     }
     segments.sort_by_key(|segment| segment.number);
     for pair in segments.windows(2) {
         if pair[1].number != pair[0].number + 1 {
             return Err(Error::corrupt(format!(
-                "log segment {} is missing in {}: restore it, or give this node a new data directory so that its \
-                 shards are copied again",
+                "WAL segment {} is missing from {}; restore it, or give this node a new data directory \
+                 so that its shards are copied again",
                 pair[0].number + 1,
                 dir.display()
             )));
@@ -63,56 +63,59 @@ pub(crate) fn list(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error>
 }
 
 /// Returns a corruption error with the file, offset, reason and remedy.
-pub(crate) fn damaged(path: &Path, offset: u64, why: &str) -> Error {
+pub(crate) fn corruption_error(path: &Path, offset: u64, reason: &str) -> Error {
     Error::corrupt(format!(
-        "{} at byte {offset}: {why}: restore the file, or give this node a new data directory so that its shards are \
-         copied again",
+        "{} at byte {offset}: {reason}; restore the file, or give this node a new data directory so \
+         that its shards are copied again",
         path.display()
     ))
 }
 
 /// Iterates over the records and payloads of a segment. An error has the offset and reason, and ends the
 /// iteration.
-pub(crate) fn records(bytes: &[u8]) -> impl Iterator<Item = Result<(Record, &[u8]), (u64, &'static str)>> {
-    let mut at = MAGIC.len();
+pub(crate) fn records(
+    bytes: &[u8],
+) -> impl Iterator<Item = Result<(RecordHeader, &[u8]), (u64, &'static str)>> {
+    let mut offset = MAGIC.len();
     let mut failed = false;
     std::iter::from_fn(move || {
-        if failed || at >= bytes.len() {
+        if failed || offset >= bytes.len() {
             return None;
         }
-        match record::parse(&bytes[at..]) {
+        match record::parse(&bytes[offset..]) {
             Ok((mut record, payload)) => {
-                record.offset = at as u64;
-                at += record.len as usize;
+                record.offset = offset as u64;
+                offset += record.len as usize;
                 Some(Ok((record, payload)))
             }
-            Err(why) => {
+            Err(reason) => {
                 failed = true;
-                Some(Err((at as u64, why)))
+                Some(Err((offset as u64, reason)))
             }
         }
     })
 }
 
 /// Reads and verifies a shard's entries at the given locations.
-pub(super) fn entries(
-    files: &dyn Files,
+pub(super) fn read_entries(
+    files: &dyn WalFileSystem,
     dir: &Path,
     shard: ShardId,
-    places: &[Place],
-) -> Result<Vec<Entry>, Error> {
-    let mut entries = Vec::with_capacity(places.len());
-    for of_segment in places.chunk_by(|a, b| a.segment == b.segment) {
-        let path = path(dir, of_segment[0].segment);
+    locations: &[EntryLocation],
+) -> Result<Vec<WalEntry>, Error> {
+    let mut entries = Vec::with_capacity(locations.len());
+    for segment_locations in locations.chunk_by(|a, b| a.segment == b.segment) {
+        let path = path(dir, segment_locations[0].segment);
         let read_at = files.reader(&path)?;
-        for place in of_segment {
-            let offset = u64::from(place.offset);
-            let bytes = Bytes::from(read_at(offset, place.len as usize)?);
-            let (record, payload) = record::parse(&bytes).map_err(|why| damaged(&path, offset, why))?;
-            if record.shard != shard || record.kind != Kind::Entry {
-                return Err(damaged(&path, offset, "it is the record of another shard"));
+        for location in segment_locations {
+            let offset = u64::from(location.offset);
+            let bytes = Bytes::from(read_at(offset, location.len as usize)?);
+            let (record, payload) =
+                record::parse(&bytes).map_err(|reason| corruption_error(&path, offset, reason))?;
+            if record.shard != shard || record.kind != RecordKind::Entry {
+                return Err(corruption_error(&path, offset, "record is not an entry of the expected shard"));
             }
-            entries.push(record.entry(bytes.slice_ref(payload)));
+            entries.push(record.to_entry(bytes.slice_ref(payload)));
         }
     }
     Ok(entries)
@@ -121,18 +124,18 @@ pub(super) fn entries(
 /// Scans a segment that is in memory. The last segment may end in a torn tail from an unacknowledged write,
 /// which is ignored. Invalid bytes are a torn tail unless they are followed by a record that was written
 /// after a sync.
-fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
+fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<SegmentScan, Error> {
     if is_last && bytes.len() < MAGIC.len() {
-        return Ok(Scanned { records: Vec::new(), len: 0 });
+        return Ok(SegmentScan { records: Vec::new(), len: 0 });
     }
     match bytes.first_chunk::<8>() {
         Some(MAGIC) => {}
-        Some(other) if other[..7] == MAGIC[..7] => {
-            return Err(Error::NewerFormat { found: other[7].into(), known: 1 });
+        Some(magic) if magic[..7] == MAGIC[..7] => {
+            return Err(Error::NewerFormat { found: magic[7].into(), supported: 1 });
         }
-        _ => return Err(damaged(path, 0, "it does not begin like a log segment")),
+        _ => return Err(corruption_error(path, 0, "file does not start with the WAL segment magic")),
     }
-    let mut scanned = Scanned { records: Vec::new(), len: MAGIC.len() as u64 };
+    let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     for record in records(bytes) {
         match record {
             Ok((record, _)) => {
@@ -140,50 +143,50 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
                 scanned.records.push(record);
             }
             // Preallocated zeros.
-            Err((at, _)) if is_last && bytes[at as usize..].iter().all(|byte| *byte == 0) => {}
-            Err((at, _)) if is_last && !synced_record_follows(&bytes[at as usize..]) => {
-                tracing::warn!(path = %path.display(), at, bytes = bytes.len() as u64 - at, "torn tail of the log is cut");
+            Err((offset, _)) if is_last && bytes[offset as usize..].iter().all(|byte| *byte == 0) => {}
+            Err((offset, _)) if is_last && !synced_record_follows(&bytes[offset as usize..]) => {
+                tracing::warn!(path = %path.display(), offset, bytes = bytes.len() as u64 - offset, "truncating torn tail of the WAL");
             }
-            Err((at, why)) => return Err(damaged(path, at, why)),
+            Err((offset, reason)) => return Err(corruption_error(path, offset, reason)),
         }
     }
     Ok(scanned)
 }
 
 /// Read size. It is small enough that the bytes are still in the CPU cache when their checksums are computed.
-const PIECE_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
+const READ_CHUNK_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
 
 /// Scans a segment in chunks. Returns `None` unless it consists entirely of valid records.
-fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
+fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
     let mut bytes = Vec::new();
     input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
     if bytes != MAGIC {
         return Ok(None);
     }
-    let mut scanned = Scanned { records: Vec::new(), len: MAGIC.len() as u64 };
+    let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     let mut filled = 0;
     loop {
         // Zeroes only the newly added part of the buffer.
-        bytes.resize(bytes.len().max(filled + PIECE_BYTES), 0);
-        let read = input.read(&mut bytes[filled..filled + PIECE_BYTES])?;
+        bytes.resize(bytes.len().max(filled + READ_CHUNK_BYTES), 0);
+        let read = input.read(&mut bytes[filled..filled + READ_CHUNK_BYTES])?;
         if read == 0 {
             return Ok((filled == 0).then_some(scanned));
         }
-        let (end, mut at) = (filled + read, 0);
-        while end - at >= record::HEADER_BYTES {
-            let Some(len) = record::claimed_len(&bytes[at..end]) else { return Ok(None) };
-            if len > end - at {
+        let (end, mut offset) = (filled + read, 0);
+        while end - offset >= record::HEADER_BYTES {
+            let Some(len) = record::declared_len(&bytes[offset..end]) else { return Ok(None) };
+            if len > end - offset {
                 break;
             }
-            let Ok((record, _)) = record::parse(&bytes[at..end]) else { return Ok(None) };
-            scanned.records.push(Record { offset: scanned.len, ..record });
+            let Ok((record, _)) = record::parse(&bytes[offset..end]) else { return Ok(None) };
+            scanned.records.push(RecordHeader { offset: scanned.len, ..record });
             scanned.len += len as u64;
-            at += len;
+            offset += len;
         }
-        if at > 0 {
-            bytes.copy_within(at..end, 0);
+        if offset > 0 {
+            bytes.copy_within(offset..end, 0);
         }
-        filled = end - at;
+        filled = end - offset;
     }
 }
 
@@ -192,22 +195,23 @@ const MAX_PARALLEL_SCANS: usize = 8;
 
 /// Scans segments in parallel. If several are corrupt, returns the error for the first.
 pub(crate) fn scan_all(
-    files: &dyn Files,
-    segments: &[Segment],
-    checked: Checked,
-) -> Result<Vec<Scanned>, Error> {
+    files: &dyn WalFileSystem,
+    segments: &[SegmentFile],
+    verify_mode: VerifyMode,
+) -> Result<Vec<SegmentScan>, Error> {
     let last = segments.last().map(|segment| segment.number);
     let scanned =
-        parallel_map(segments, MAX_PARALLEL_SCANS, |segment: &Segment| -> Result<Scanned, Error> {
+        parallel_map(segments, MAX_PARALLEL_SCANS, |segment: &SegmentFile| -> Result<SegmentScan, Error> {
             let (path, is_last) = (&segment.path, Some(segment.number) == last);
-            if let Some(known) =
-                (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
+            if let Some(summary) = (!is_last && verify_mode == VerifyMode::OnRead)
+                .then(|| summary::read(files, segment))
+                .flatten()
             {
-                return Ok(known);
+                return Ok(summary);
             }
             // Skip the streaming scan for the last segment, which usually ends in zeros after a crash.
-            let sound = if is_last { None } else { scan_sound(files.stream(path)?).ok().flatten() };
-            sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
+            let intact = if is_last { None } else { scan_intact(files.stream(path)?).ok().flatten() };
+            intact.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
         })?;
     scanned.into_iter().collect()
 }
@@ -215,11 +219,10 @@ pub(crate) fn scan_all(
 /// Returns whether `tail` contains, after its first byte, a valid record that was written after a sync. If
 /// so, the invalid bytes before that record were durable, so they are corruption rather than a torn tail.
 fn synced_record_follows(tail: &[u8]) -> bool {
-    let places = 1..tail.len().saturating_sub(record::HEADER_BYTES - 1);
-    places
-        .into_iter()
-        .map(|at| &tail[at..])
-        .any(|rest| record::may_begin(rest) && record::parse(rest).is_ok_and(|(record, _)| record.after_sync))
+    let offsets = 1..tail.len().saturating_sub(record::HEADER_BYTES - 1);
+    offsets.into_iter().map(|offset| &tail[offset..]).any(|rest| {
+        record::is_plausible_header(rest) && record::parse(rest).is_ok_and(|(record, _)| record.after_sync)
+    })
 }
 
 #[cfg(test)]
@@ -229,23 +232,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn piece_by_piece_a_segment_reads_as_at_once_and_no_change_passes() {
+    fn streaming_scan_matches_full_scan_and_detects_corruption() {
         let mut bytes = MAGIC.to_vec();
-        for (seq, len) in (1..).zip([0, 1, PIECE_BYTES - record::HEADER_BYTES, 3 * PIECE_BYTES, 7]) {
+        for (seq, len) in (1..).zip([0, 1, READ_CHUNK_BYTES - record::HEADER_BYTES, 3 * READ_CHUNK_BYTES, 7])
+        {
             let entry =
-                Entry { shard: ShardId(3), seq: Seq(seq), epoch: Epoch(1), payload: vec![9; len].into() };
-            record::write(&mut bytes, Kind::Entry, true, &entry);
+                WalEntry { shard: ShardId(3), seq: Seq(seq), epoch: Epoch(1), payload: vec![9; len].into() };
+            record::write(&mut bytes, RecordKind::Entry, true, &entry);
         }
-        let (sound, whole) = (scan_sound(&bytes[..]).unwrap(), scan(&bytes, Path::new("a"), false));
-        let (sound, whole) = (sound.unwrap(), whole.unwrap());
-        assert_eq!((sound.records.len(), sound.len), (5, bytes.len() as u64));
-        assert_eq!(sound.records, whole.records);
-        for at in 0..bytes.len() {
+        let (intact, in_memory) = (scan_intact(&bytes[..]).unwrap(), scan(&bytes, Path::new("a"), false));
+        let (intact, in_memory) = (intact.unwrap(), in_memory.unwrap());
+        assert_eq!((intact.records.len(), intact.len), (5, bytes.len() as u64));
+        assert_eq!(intact.records, in_memory.records);
+        for offset in 0..bytes.len() {
             let mut changed = bytes.clone();
-            changed[at] ^= 1;
-            assert!(scan_sound(&changed[..]).unwrap().is_none(), "byte {at}");
-            let is_between = whole.records.iter().any(|record| record.offset == at as u64);
-            assert_eq!(scan_sound(&bytes[..at]).unwrap().is_some(), is_between, "{at} bytes");
+            changed[offset] ^= 1;
+            assert!(scan_intact(&changed[..]).unwrap().is_none(), "byte {offset}");
+            let is_record_boundary = in_memory.records.iter().any(|record| record.offset == offset as u64);
+            assert_eq!(
+                scan_intact(&bytes[..offset]).unwrap().is_some(),
+                is_record_boundary,
+                "{offset} bytes"
+            );
         }
     }
 }

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Seq, ShardId};
 
-use super::files::Files;
-use super::record::{self, Kind, Record};
-use super::segment::{self, MAGIC, Scanned, Segment};
-use crate::{Error, Position};
+use super::files::WalFileSystem;
+use super::record::{self, RecordHeader, RecordKind};
+use super::segment::{self, MAGIC, SegmentFile, SegmentScan};
+use crate::{Error, WalPosition};
 
 const VERSION: u8 = 1;
 /// A kind is encoded as its index in this array.
-const KINDS: [Kind; 3] = [Kind::Entry, Kind::Cut, Kind::Reset];
+const KINDS: [RecordKind; 3] = [RecordKind::Entry, RecordKind::Truncate, RecordKind::Reset];
 /// File extension of summaries.
 const EXTENSION: &str = "log.summary";
 
@@ -25,24 +25,24 @@ pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
 }
 
 /// The summary of the segment that is being written.
-pub(super) struct Summary(Vec<u8>);
+pub(super) struct SegmentSummary(Vec<u8>);
 
-impl Summary {
+impl SegmentSummary {
     pub(super) fn new() -> Self {
         Self(vec![VERSION])
     }
 
     /// Adds the next record, which is `len` bytes long.
-    pub(super) fn push(&mut self, kind: Kind, shard: ShardId, position: Position, len: u32) {
+    pub(super) fn push(&mut self, kind: RecordKind, shard: ShardId, position: WalPosition, len: u32) {
         let out = &mut Writer::new(&mut self.0);
-        out.u8(KINDS.iter().take_while(|known| **known != kind).count() as u8);
+        out.u8(KINDS.iter().take_while(|candidate| **candidate != kind).count() as u8);
         [u64::from(shard.0), position.seq.0, position.epoch.0, u64::from(len)]
             .into_iter()
             .for_each(|n| out.u64(n));
     }
 
     /// Appends the checksum and writes the summary to `path`. The segment must be closed.
-    pub(super) fn write(mut self, files: &dyn Files, path: &Path) -> Result<(), Error> {
+    pub(super) fn write(mut self, files: &dyn WalFileSystem, path: &Path) -> Result<(), Error> {
         self.0.extend_from_slice(&crc32c::crc32c(&self.0).to_le_bytes());
         files.create(path)?.append(&self.0)
     }
@@ -50,27 +50,39 @@ impl Summary {
 
 /// Returns the records of a closed segment from its summary. Returns `None` if the summary is missing or
 /// corrupt, or if the segment does not end with the summary's last record.
-pub(super) fn read(files: &dyn Files, segment: &Segment) -> Option<Scanned> {
+pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<SegmentScan> {
     let bytes = files.read(&segment.path.with_extension(EXTENSION)).ok()?;
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let body = body.strip_prefix(&[VERSION]).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*crc))?;
     let (input, mut scanned) =
-        (&mut Reader::new(body), Scanned { records: Vec::new(), len: MAGIC.len() as u64 });
+        (&mut Reader::new(body), SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 });
     while !input.is_empty() {
         let (kind, shard) = (*KINDS.get(usize::from(input.u8().ok()?))?, ShardId(input.u32().ok()?));
         let (seq, epoch, len) = (Seq(input.u64().ok()?), Epoch(input.u64().ok()?), input.u32().ok()?);
-        scanned.records.push(Record { kind, shard, seq, epoch, after_sync: false, offset: scanned.len, len });
+        scanned.records.push(RecordHeader {
+            kind,
+            shard,
+            seq,
+            epoch,
+            after_sync: false,
+            offset: scanned.len,
+            len,
+        });
         scanned.len += u64::from(len);
     }
     let (last, read_at) = (scanned.records.last()?, files.reader(&segment.path).ok()?);
     let found = record::parse(&read_at(last.offset, last.len as usize).ok()?).ok()?.0;
-    let is_last = Record { after_sync: false, offset: last.offset, ..found } == *last;
+    let is_last = RecordHeader { after_sync: false, offset: last.offset, ..found } == *last;
     (is_last && read_at(scanned.len, 1).is_err()).then_some(scanned)
 }
 
 /// Removes the summaries that belong to no segment in `closed`. Older versions leave them when they remove a
 /// segment.
-pub(super) fn remove_others(files: &dyn Files, dir: &Path, closed: &[Segment]) -> Result<(), Error> {
+pub(super) fn remove_orphans(
+    files: &dyn WalFileSystem,
+    dir: &Path,
+    closed: &[SegmentFile],
+) -> Result<(), Error> {
     let is_summary = |file: &PathBuf| file.to_string_lossy().ends_with(EXTENSION);
     let is_kept = |file: &PathBuf| closed.iter().any(|segment| *file == path(dir, segment.number));
     let all = files.list(dir)?.into_iter();

@@ -9,48 +9,48 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::*;
-use lossy_files::LossyFiles;
+use lossy_files::LossyFileSystem;
 
 /// Records the applied entries.
 #[derive(Clone, Default)]
-struct RecordingApplier(Arc<Mutex<Vec<Entry>>>);
+struct RecordingApplier(Arc<Mutex<Vec<WalEntry>>>);
 
-impl Sink for RecordingApplier {
-    fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
+impl EntryApplier for RecordingApplier {
+    fn apply(&mut self, entry: &WalEntry) -> Result<(), Error> {
         self.0.lock().push(entry.clone());
         Ok(())
     }
 }
 
-fn config(fsync: FsyncMode, segment_bytes: u64) -> LogConfig {
-    LogConfig { dir: PathBuf::from("log"), fsync, segment_bytes }
+fn config(fsync: FsyncMode, segment_bytes: u64) -> WalConfig {
+    WalConfig { dir: PathBuf::from("log"), fsync, segment_bytes }
 }
 
 /// Returns the entries that are not truncated or trimmed, in WAL order.
-fn live_entries(opened: &Opened) -> Result<Vec<Entry>, Error> {
+fn live_entries(recovered: &RecoveredWal) -> Result<Vec<WalEntry>, Error> {
     let mut all = Vec::new();
-    for number in opened.segments.iter().map(|segment| segment.number) {
-        for shard in opened.shards() {
-            let places = opened.index.places_in(shard, number);
-            let entries = segment::entries(&*opened.files, &opened.config.dir, shard, &places)?;
-            all.extend(places.iter().map(|place| (number, place.offset)).zip(entries));
+    for number in recovered.segments.iter().map(|segment| segment.number) {
+        for shard in recovered.shards() {
+            let locations = recovered.index.locations_in_segment(shard, number);
+            let entries = segment::read_entries(&*recovered.files, &recovered.config.dir, shard, &locations)?;
+            all.extend(locations.iter().map(|location| (number, location.offset)).zip(entries));
         }
     }
     all.sort_unstable_by_key(|(location, _)| *location);
     Ok(all.into_iter().map(|(_, entry)| entry).collect())
 }
 
-fn open(files: &LossyFiles, segment_bytes: u64) -> Result<(Log, Vec<Entry>), Error> {
-    let opened = Opened::open(config(FsyncMode::Always, segment_bytes), Arc::new(files.clone()))?;
-    let replayed = live_entries(&opened)?;
-    Ok((opened.start(Box::new(RecordingApplier::default()))?, replayed))
+fn open(files: &LossyFileSystem, segment_bytes: u64) -> Result<(Wal, Vec<WalEntry>), Error> {
+    let recovered = RecoveredWal::open(config(FsyncMode::Always, segment_bytes), Arc::new(files.clone()))?;
+    let replayed = live_entries(&recovered)?;
+    Ok((recovered.start(Box::new(RecordingApplier::default()))?, replayed))
 }
 
-fn entry(shard: u32, seq: u64) -> Entry {
+fn entry(shard: u32, seq: u64) -> WalEntry {
     let payload = Bytes::from(format!("shard {shard} entry {seq} {}", "x".repeat(seq as usize % 50)));
-    Entry { shard: ShardId(shard), seq: Seq(seq), epoch: Epoch(1 + seq / 10), payload }
+    WalEntry { shard: ShardId(shard), seq: Seq(seq), epoch: Epoch(1 + seq / 10), payload }
 }
 
-fn error_of<T>(result: Result<T, Error>) -> Error {
-    result.err().expect("an error")
+fn expect_error<T>(result: Result<T, Error>) -> Error {
+    result.err().expect("expected an error")
 }

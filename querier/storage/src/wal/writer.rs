@@ -12,31 +12,31 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, RwLock};
 use tricord_model::ShardId;
 
-use super::files::{Files, LogFile};
-use super::index::{Index, Place};
-use super::segment::{self, MAGIC, Segment};
-use super::summary::{self, Summary};
-use super::{Done, Kind, LogConfig, SharedIndex, Sink, record};
-use crate::recovery::manifest_copy::LogEnd;
-use crate::{Entry, Error, FsyncMode, Position};
+use super::files::{WalFile, WalFileSystem};
+use super::index::{EntryLocation, WalIndex};
+use super::segment::{self, MAGIC, SegmentFile};
+use super::summary::{self, SegmentSummary};
+use super::{AppendCallback, EntryApplier, RecordKind, SharedIndex, WalConfig, record};
+use crate::recovery::manifest_copy::WalEnd;
+use crate::{Error, FsyncMode, WalEntry, WalPosition};
 
 /// A queued operation and its completion callback.
-pub(super) struct Submission {
-    pub(super) work: Work,
-    pub(super) done: Done,
+pub(super) struct WalRequest {
+    pub(super) operation: WalOperation,
+    pub(super) callback: AppendCallback,
 }
 
 /// An operation for the writer thread.
-pub(super) enum Work {
-    Entries(Vec<Entry>),
-    Control(Kind, ShardId, Position),
+pub(super) enum WalOperation {
+    Entries(Vec<WalEntry>),
+    Control(RecordKind, ShardId, WalPosition),
     /// Writes nothing, but syncs all earlier records regardless of the fsync mode.
     Sync,
     /// Like `Sync`, but also starts a new segment, so that the current one can be trimmed.
     Roll,
 }
 
-impl Work {
+impl WalOperation {
     fn bytes(&self) -> u64 {
         match self {
             Self::Entries(entries) => {
@@ -48,13 +48,13 @@ impl Work {
 }
 
 /// State shared by the WAL's threads and its callers.
-pub(super) struct Shared {
-    pub(super) config: LogConfig,
-    pub(super) files: Arc<dyn Files>,
+pub(super) struct SharedState {
+    pub(super) config: WalConfig,
+    pub(super) files: Arc<dyn WalFileSystem>,
     pub(super) index: SharedIndex,
-    queue: Mutex<Queue>,
-    arrived: Condvar,
-    segments: Mutex<Vec<Segment>>,
+    queue: Mutex<RequestQueue>,
+    work_available: Condvar,
+    segments: Mutex<Vec<SegmentFile>>,
     queued_bytes: AtomicU64,
     entries: AtomicU64,
     syncs: AtomicU64,
@@ -62,50 +62,52 @@ pub(super) struct Shared {
 }
 
 #[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Submission>,
+struct RequestQueue {
+    waiting: VecDeque<WalRequest>,
     closed: bool,
 }
 
 /// Maximum batches that wait to be applied. The limit applies backpressure to the writer if applying is slow.
-const APPLY_QUEUE: usize = 64;
+const APPLY_QUEUE_CAPACITY: usize = 64;
 /// Callbacks run after this many bytes are applied, and at the end of a batch. They are grouped because each
 /// may wake a thread, and a client request waits for all of its entries anyway.
-const TELL_BYTES: u64 = 256 << 10;
+const NOTIFY_BATCH_BYTES: u64 = 256 << 10;
 /// A group commit takes no more requests once it exceeds this size.
-const MAX_GROUP_BYTES: u64 = 16 << 20;
+const MAX_GROUP_COMMIT_BYTES: u64 = 16 << 20;
 
-impl Shared {
+impl SharedState {
     /// Queues a request. The writer picks it up no later than the next [`SharedState::wake`].
-    pub(super) fn push(&self, submission: Submission) {
+    pub(super) fn push(&self, request: WalRequest) {
         let failed = self.failure();
         let mut queue = self.queue.lock();
         if let Some(error) =
-            failed.or_else(|| queue.closed.then(|| Error::Closed("it is closing".to_owned())))
+            failed.or_else(|| queue.closed.then(|| Error::Closed("the WAL is closing".to_owned())))
         {
             drop(queue);
-            (submission.done)(Err(error));
+            (request.callback)(Err(error));
             return;
         }
-        self.queued_bytes.fetch_add(submission.work.bytes(), Ordering::Relaxed);
-        queue.waiting.push_back(submission);
+        self.queued_bytes.fetch_add(request.operation.bytes(), Ordering::Relaxed);
+        queue.waiting.push_back(request);
     }
 
     /// Wakes the writer thread.
     pub(super) fn wake(&self) {
         // Hold the lock to avoid a lost wakeup if the writer has just found the queue empty.
         let _queue = self.queue.lock();
-        self.arrived.notify_one();
+        self.work_available.notify_one();
     }
 
     /// Waits for the next batch of requests. Returns an empty batch on timeout, and `None` if the queue is
     /// closed and empty.
-    fn take(&self, wait: Option<Duration>) -> Option<Vec<Submission>> {
+    fn take_batch(&self, timeout: Option<Duration>) -> Option<Vec<WalRequest>> {
         let mut queue = self.queue.lock();
         while queue.waiting.is_empty() && !queue.closed {
-            match wait {
-                None => self.arrived.wait(&mut queue),
-                Some(wait) if self.arrived.wait_for(&mut queue, wait).timed_out() => return Some(Vec::new()),
+            match timeout {
+                None => self.work_available.wait(&mut queue),
+                Some(timeout) if self.work_available.wait_for(&mut queue, timeout).timed_out() => {
+                    return Some(Vec::new());
+                }
                 Some(_) => {}
             }
         }
@@ -113,25 +115,25 @@ impl Shared {
             return None;
         }
         let mut bytes = 0;
-        let mut taken = Vec::new();
-        while let Some(submission) = queue.waiting.pop_front() {
-            bytes += submission.work.bytes();
-            taken.push(submission);
-            if bytes > MAX_GROUP_BYTES {
+        let mut batch = Vec::new();
+        while let Some(request) = queue.waiting.pop_front() {
+            bytes += request.operation.bytes();
+            batch.push(request);
+            if bytes > MAX_GROUP_COMMIT_BYTES {
                 break;
             }
         }
         self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        Some(taken)
+        Some(batch)
     }
 
     pub(super) fn close(&self) {
         self.queue.lock().closed = true;
-        self.arrived.notify_all();
+        self.work_available.notify_all();
     }
 
     fn fail(&self, error: &Error) {
-        tracing::error!(%error, "the log takes no more writes until a restart");
+        tracing::error!(%error, "WAL failed; rejecting writes until restart");
         self.failure.lock().get_or_insert_with(|| Error::Closed(error.to_string()));
     }
 
@@ -152,9 +154,9 @@ impl Shared {
     }
 
     /// Returns the number and written length of the last segment.
-    pub(super) fn end(&self) -> LogEnd {
+    pub(super) fn end(&self) -> WalEnd {
         let segments = self.segments.lock();
-        segments.last().map_or_else(LogEnd::default, |last| LogEnd { segment: last.number, len: last.len })
+        segments.last().map_or_else(WalEnd::default, |last| WalEnd { segment: last.number, len: last.len })
     }
 
     /// Returns the numbers of all segments except the last, in ascending order.
@@ -164,7 +166,7 @@ impl Shared {
     }
 
     /// Returns the total size of the given segments.
-    pub(super) fn bytes_of(&self, numbers: &[u64]) -> u64 {
+    pub(super) fn segment_bytes(&self, numbers: &[u64]) -> u64 {
         let segments = self.segments.lock();
         segments.iter().filter(|segment| numbers.contains(&segment.number)).map(|segment| segment.len).sum()
     }
@@ -181,9 +183,9 @@ impl Shared {
     }
 }
 
-struct Writer {
-    shared: Arc<Shared>,
-    file: Box<dyn LogFile>,
+struct SegmentWriter {
+    shared: Arc<SharedState>,
+    file: Box<dyn WalFile>,
     number: u64,
     len: u64,
     /// Whether bytes were appended since the last sync.
@@ -191,28 +193,28 @@ struct Writer {
     /// Reusable buffer for encoding a batch.
     buffer: Vec<u8>,
     /// Summary of the current segment, or `None` if it already had records when the WAL was opened.
-    summary: Option<Summary>,
+    summary: Option<SegmentSummary>,
 }
 
 /// Records are written in chunks of this size, while they are still in the CPU cache.
-const PUT_BYTES: usize = 512 << 10;
+const WRITE_CHUNK_BYTES: usize = 512 << 10;
 /// A larger buffer is freed after use.
-const MAX_KEPT_BYTES: usize = 4 << 20;
+const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 
 /// Requests that are ready to be applied: they are written, and synced if the fsync mode requires it.
-struct Durable {
-    submissions: Vec<Submission>,
+struct SyncedBatch {
+    requests: Vec<WalRequest>,
 }
 
 pub(super) fn start(
-    config: LogConfig,
-    files: Arc<dyn Files>,
-    index: Index,
-    mut segments: Vec<Segment>,
+    config: WalConfig,
+    files: Arc<dyn WalFileSystem>,
+    index: WalIndex,
+    mut segments: Vec<SegmentFile>,
     synced_len: u64,
-    sink: Box<dyn Sink>,
-) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>), Error> {
-    summary::remove_others(&*files, &config.dir, segments.split_last().map_or(&[], |(_, closed)| closed))?;
+    applier: Box<dyn EntryApplier>,
+) -> Result<(Arc<SharedState>, Vec<JoinHandle<()>>), Error> {
+    summary::remove_orphans(&*files, &config.dir, segments.split_last().map_or(&[], |(_, closed)| closed))?;
     let (file, number, len) = match segments.last() {
         Some(last) if last.len >= MAGIC.len() as u64 => {
             (reopen(&*files, &config.dir, last, synced_len)?, last.number, last.len)
@@ -224,34 +226,35 @@ pub(super) fn start(
                 files.remove(&last.path)?;
             }
             let segment =
-                Segment { number, path: segment::path(&config.dir, number), len: MAGIC.len() as u64 };
-            let file = begin(&*files, &config.dir, &segment.path)?;
+                SegmentFile { number, path: segment::path(&config.dir, number), len: MAGIC.len() as u64 };
+            let file = create_segment(&*files, &config.dir, &segment.path)?;
             segments.push(segment);
             (file, number, MAGIC.len() as u64)
         }
     };
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedState {
         config,
         files,
         index: RwLock::new(index),
         queue: Mutex::default(),
-        arrived: Condvar::new(),
+        work_available: Condvar::new(),
         segments: Mutex::new(segments),
         queued_bytes: AtomicU64::new(0),
         entries: AtomicU64::new(0),
         syncs: AtomicU64::new(0),
         failure: Mutex::new(None),
     });
-    let (sender, receiver) = sync_channel(APPLY_QUEUE);
-    let (buffer, summary) = (Vec::new(), (len == MAGIC.len() as u64).then(Summary::new));
-    let writer = Writer { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer, summary };
+    let (sender, receiver) = sync_channel(APPLY_QUEUE_CAPACITY);
+    let (buffer, summary) = (Vec::new(), (len == MAGIC.len() as u64).then(SegmentSummary::new));
+    let writer =
+        SegmentWriter { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer, summary };
     let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(body);
         thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))
     };
     let threads = vec![
         spawn("log-write", Box::new(move || writer.run(&sender)))?,
-        spawn("log-apply", Box::new(move || apply(&receiver, sink)))?,
+        spawn("log-apply", Box::new(move || run_applier(&receiver, applier)))?,
     ];
     Ok((shared, threads))
 }
@@ -261,7 +264,12 @@ pub(super) fn start(
 /// The bytes after `synced_len` are written again. After a failed fsync, Linux keeps the unwritten pages in
 /// the page cache and marks them clean: they can be read, but no later fsync writes them. Appending to such a
 /// tail would leave a hole in the middle of the WAL at the next power loss.
-fn reopen(files: &dyn Files, dir: &Path, last: &Segment, synced_len: u64) -> Result<Box<dyn LogFile>, Error> {
+fn reopen(
+    files: &dyn WalFileSystem,
+    dir: &Path,
+    last: &SegmentFile,
+    synced_len: u64,
+) -> Result<Box<dyn WalFile>, Error> {
     let tail = files.read_at(&last.path, synced_len, (last.len - synced_len) as usize)?;
     let mut file = files.open_at(&last.path, synced_len)?;
     file.append(&tail)?;
@@ -272,7 +280,7 @@ fn reopen(files: &dyn Files, dir: &Path, last: &Segment, synced_len: u64) -> Res
 }
 
 /// Creates a segment, and syncs both the file and its directory entry.
-fn begin(files: &dyn Files, dir: &Path, path: &Path) -> Result<Box<dyn LogFile>, Error> {
+fn create_segment(files: &dyn WalFileSystem, dir: &Path, path: &Path) -> Result<Box<dyn WalFile>, Error> {
     let mut file = files.create(path)?;
     file.append(MAGIC)?;
     file.sync()?;
@@ -280,26 +288,26 @@ fn begin(files: &dyn Files, dir: &Path, path: &Path) -> Result<Box<dyn LogFile>,
     Ok(file)
 }
 
-impl Writer {
-    fn run(mut self, applier: &SyncSender<Durable>) {
-        let wait = match self.shared.config.fsync {
+impl SegmentWriter {
+    fn run(mut self, apply_queue: &SyncSender<SyncedBatch>) {
+        let sync_interval = match self.shared.config.fsync {
             FsyncMode::Always => None,
             FsyncMode::Interval(ms) => Some(Duration::from_millis(ms.max(1))),
         };
-        let mut synced = std::time::Instant::now();
-        while let Some(submissions) = self.shared.take(wait) {
-            let durable = self.write(submissions);
-            let due = wait.is_none_or(|wait| synced.elapsed() >= wait);
-            if due && self.dirty {
-                if let Err(error) = self.sync().and_then(|()| self.roll_when_full()) {
+        let mut last_sync = std::time::Instant::now();
+        while let Some(requests) = self.shared.take_batch(sync_interval) {
+            let batch = self.write(requests);
+            let is_sync_due = sync_interval.is_none_or(|sync_interval| last_sync.elapsed() >= sync_interval);
+            if is_sync_due && self.dirty {
+                if let Err(error) = self.sync().and_then(|()| self.roll_if_full()) {
                     self.shared.fail(&error);
-                    refuse(durable.submissions, &error);
+                    reject(batch.requests, &error);
                     continue;
                 }
-                synced = std::time::Instant::now();
+                last_sync = std::time::Instant::now();
             }
-            if !durable.submissions.is_empty() && applier.send(durable).is_err() {
-                self.shared.fail(&Error::Closed("the thread that applies entries has ended".to_owned()));
+            if !batch.requests.is_empty() && apply_queue.send(batch).is_err() {
+                self.shared.fail(&Error::Closed("the WAL applier thread has exited".to_owned()));
             }
         }
         if let Err(error) = self.sync().and_then(|()| self.file.finish()) {
@@ -309,90 +317,101 @@ impl Writer {
 
     /// Writes a batch. Rejects the requests with an entry that does not directly follow its shard's last
     /// entry.
-    fn write(&mut self, submissions: Vec<Submission>) -> Durable {
+    fn write(&mut self, requests: Vec<WalRequest>) -> SyncedBatch {
         let len_before = self.len;
-        let mut kept = Vec::with_capacity(submissions.len());
+        let mut accepted = Vec::with_capacity(requests.len());
         let mut bytes = std::mem::take(&mut self.buffer);
         bytes.clear();
-        let mut places = Vec::new();
-        let mut put = Ok(());
-        for submission in submissions {
-            match self.encode(&submission.work, &mut bytes, &mut places) {
-                Ok(()) => kept.push(submission),
-                Err(error) => refuse(vec![submission], &error),
+        let mut records = Vec::new();
+        let mut write_result = Ok(());
+        for request in requests {
+            match self.encode(&request.operation, &mut bytes, &mut records) {
+                Ok(()) => accepted.push(request),
+                Err(error) => reject(vec![request], &error),
             }
-            if bytes.len() >= PUT_BYTES && put.is_ok() {
-                put = self.put(&bytes);
+            if bytes.len() >= WRITE_CHUNK_BYTES && write_result.is_ok() {
+                write_result = self.append_bytes(&bytes);
                 bytes.clear();
             }
         }
-        let put = put.and_then(|()| self.put(&bytes));
-        if bytes.capacity() <= MAX_KEPT_BYTES {
+        let write_result = write_result.and_then(|()| self.append_bytes(&bytes));
+        if bytes.capacity() <= MAX_REUSED_BUFFER_BYTES {
             self.buffer = bytes;
         }
         let must_sync = self.shared.config.fsync == FsyncMode::Always
-            || kept.iter().any(|submission| !matches!(submission.work, Work::Entries(_)));
-        let must_roll = kept.iter().any(|submission| matches!(submission.work, Work::Roll));
-        if let Err(error) = put.and_then(|()| if must_sync { self.sync() } else { Ok(()) }) {
+            || accepted.iter().any(|request| !matches!(request.operation, WalOperation::Entries(_)));
+        let must_roll = accepted.iter().any(|request| matches!(request.operation, WalOperation::Roll));
+        if let Err(error) = write_result.and_then(|()| if must_sync { self.sync() } else { Ok(()) }) {
             self.shared.fail(&error);
             self.discard_after(len_before);
-            refuse(kept, &error);
-            return Durable { submissions: Vec::new() };
+            reject(accepted, &error);
+            return SyncedBatch { requests: Vec::new() };
         }
         // Index the records before closing the segment. Otherwise a trim could remove it, because it would
         // appear unused.
-        self.publish(places);
+        self.publish(records);
         let is_empty = self.len == MAGIC.len() as u64;
-        let rolled = if must_roll && !is_empty { self.roll() } else { self.roll_when_full() };
+        let rolled = if must_roll && !is_empty { self.roll() } else { self.roll_if_full() };
         if let Err(error) = rolled {
             self.shared.fail(&error);
         }
-        Durable { submissions: kept }
+        SyncedBatch { requests: accepted }
     }
 
-    fn encode(&self, work: &Work, bytes: &mut Vec<u8>, places: &mut Vec<Placed>) -> Result<(), Error> {
+    fn encode(
+        &self,
+        operation: &WalOperation,
+        bytes: &mut Vec<u8>,
+        records: &mut Vec<LocatedRecord>,
+    ) -> Result<(), Error> {
         if let Some(error) = self.shared.failure() {
             return Err(error);
         }
-        let first = places.len();
+        let first = records.len();
         let start = bytes.len();
-        let mut one = |kind, entry: &Entry| {
+        let mut encode_record = |kind, entry: &WalEntry| {
             let after_sync = !self.dirty && bytes.is_empty();
             let offset = self.len + bytes.len() as u64;
             let len = record::write(bytes, kind, after_sync, entry);
-            let place = Place { segment: self.number, offset: offset as u32, len };
-            let position = Position { seq: entry.seq, epoch: entry.epoch };
-            places.push(Placed { kind, shard: entry.shard, position, place });
+            let location = EntryLocation { segment: self.number, offset: offset as u32, len };
+            let position = WalPosition { seq: entry.seq, epoch: entry.epoch };
+            records.push(LocatedRecord { kind, shard: entry.shard, position, location });
         };
-        match work {
-            Work::Control(kind, shard, Position { seq, epoch }) => {
-                one(*kind, &Entry { shard: *shard, seq: *seq, epoch: *epoch, payload: bytes::Bytes::new() });
+        match operation {
+            WalOperation::Control(kind, shard, WalPosition { seq, epoch }) => {
+                encode_record(
+                    *kind,
+                    &WalEntry { shard: *shard, seq: *seq, epoch: *epoch, payload: bytes::Bytes::new() },
+                );
             }
-            Work::Entries(entries) => entries.iter().for_each(|entry| one(Kind::Entry, entry)),
-            Work::Sync | Work::Roll => {}
+            WalOperation::Entries(entries) => {
+                entries.iter().for_each(|entry| encode_record(RecordKind::Entry, entry))
+            }
+            WalOperation::Sync | WalOperation::Roll => {}
         }
-        let checked = (first..places.len()).try_for_each(|at| self.check(&places[..at], &places[at]));
+        let checked = (first..records.len())
+            .try_for_each(|index| self.check_sequence(&records[..index], &records[index]));
         if checked.is_err() {
-            places.truncate(first);
+            records.truncate(first);
             bytes.truncate(start);
         }
         checked
     }
 
     /// Checks that an entry directly follows its shard's last record, which may be earlier in the same batch.
-    fn check(&self, before: &[Placed], placed: &Placed) -> Result<(), Error> {
-        if placed.kind != Kind::Entry {
+    fn check_sequence(&self, earlier_records: &[LocatedRecord], record: &LocatedRecord) -> Result<(), Error> {
+        if record.kind != RecordKind::Entry {
             return Ok(());
         }
-        let Placed { shard, position, .. } = *placed;
-        match before.iter().rev().find(|earlier| earlier.shard == shard) {
+        let LocatedRecord { shard, position, .. } = *record;
+        match earlier_records.iter().rev().find(|earlier| earlier.shard == shard) {
             Some(earlier) if earlier.position.seq.next() == position.seq => Ok(()),
-            Some(earlier) => Err(Error::Gap { shard, seq: position.seq, last: earlier.position.seq }),
-            None => self.shared.index.read().check(shard, position.seq),
+            Some(earlier) => Err(Error::SequenceGap { shard, seq: position.seq, last: earlier.position.seq }),
+            None => self.shared.index.read().check_next_seq(shard, position.seq),
         }
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    fn append_bytes(&mut self, bytes: &[u8]) -> Result<(), Error> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -430,7 +449,7 @@ impl Writer {
 
     /// Starts a new segment if the current one is full and synced. It does not do so after a failure, because
     /// the segment may then end in a partial record, which is allowed only in the last segment.
-    fn roll_when_full(&mut self) -> Result<(), Error> {
+    fn roll_if_full(&mut self) -> Result<(), Error> {
         let is_full = !self.dirty && self.len >= self.shared.config.segment_bytes;
         if is_full && self.shared.failure().is_none() { self.roll() } else { Ok(()) }
     }
@@ -441,63 +460,63 @@ impl Writer {
         let config = &self.shared.config;
         let number = self.number + 1;
         let path = segment::path(&config.dir, number);
-        self.file = begin(&*self.shared.files, &config.dir, &path)?;
-        if let Some(summary) = self.summary.replace(Summary::new())
+        self.file = create_segment(&*self.shared.files, &config.dir, &path)?;
+        if let Some(summary) = self.summary.replace(SegmentSummary::new())
             && let Err(error) = summary.write(&*self.shared.files, &summary::path(&config.dir, self.number))
         {
-            tracing::debug!(%error, "a log segment gets no summary: a start reads all of it");
+            tracing::debug!(%error, "cannot write WAL segment summary; the next startup will scan the entire segment");
         }
         self.number = number;
         self.len = MAGIC.len() as u64;
-        self.shared.segments.lock().push(Segment { number, path, len: self.len });
+        self.shared.segments.lock().push(SegmentFile { number, path, len: self.len });
         Ok(())
     }
 
-    fn publish(&mut self, places: Vec<Placed>) {
+    fn publish(&mut self, records: Vec<LocatedRecord>) {
         let mut index = self.shared.index.write();
-        self.shared.entries.fetch_add(places.len() as u64, Ordering::Relaxed);
-        for Placed { kind, shard, position, place } in places {
-            self.summary.iter_mut().for_each(|summary| summary.push(kind, shard, position, place.len));
+        self.shared.entries.fetch_add(records.len() as u64, Ordering::Relaxed);
+        for LocatedRecord { kind, shard, position, location } in records {
+            self.summary.iter_mut().for_each(|summary| summary.push(kind, shard, position, location.len));
             match kind {
-                Kind::Entry => index.append(shard, position, place),
-                Kind::Cut | Kind::Reset => index.control(kind, shard, position),
+                RecordKind::Entry => index.append(shard, position, location),
+                RecordKind::Truncate | RecordKind::Reset => index.apply_control(kind, shard, position),
             }
         }
     }
 }
 
 /// A record's identity and its location in the WAL.
-struct Placed {
-    kind: Kind,
+struct LocatedRecord {
+    kind: RecordKind,
     shard: ShardId,
-    position: Position,
-    place: Place,
+    position: WalPosition,
+    location: EntryLocation,
 }
 
-fn refuse(submissions: Vec<Submission>, error: &Error) {
-    for submission in submissions {
-        (submission.done)(Err(error.clone()));
+fn reject(requests: Vec<WalRequest>, error: &Error) {
+    for request in requests {
+        (request.callback)(Err(error.clone()));
     }
 }
 
-fn apply(batches: &Receiver<Durable>, mut sink: Box<dyn Sink>) {
-    let mut told: Vec<(Done, Result<(), Error>)> = Vec::new();
-    while let Ok(durable) = batches.recv() {
+fn run_applier(batches: &Receiver<SyncedBatch>, mut applier: Box<dyn EntryApplier>) {
+    let mut completed: Vec<(AppendCallback, Result<(), Error>)> = Vec::new();
+    while let Ok(batch) = batches.recv() {
         let mut bytes = 0;
-        for Submission { work, done } in durable.submissions {
-            let applied = match &work {
-                Work::Entries(entries) => entries.iter().try_for_each(|entry| sink.apply(entry)),
-                Work::Control(..) | Work::Sync | Work::Roll => Ok(()),
+        for WalRequest { operation, callback } in batch.requests {
+            let applied = match &operation {
+                WalOperation::Entries(entries) => entries.iter().try_for_each(|entry| applier.apply(entry)),
+                WalOperation::Control(..) | WalOperation::Sync | WalOperation::Roll => Ok(()),
             };
             // The entry is durable even if applying it failed. The applier is responsible for recording that
             // failure.
-            told.push((done, applied));
-            bytes += work.bytes();
-            if bytes >= TELL_BYTES {
-                told.drain(..).for_each(|(done, applied)| done(applied));
+            completed.push((callback, applied));
+            bytes += operation.bytes();
+            if bytes >= NOTIFY_BATCH_BYTES {
+                completed.drain(..).for_each(|(callback, applied)| callback(applied));
                 bytes = 0;
             }
         }
-        told.drain(..).for_each(|(done, applied)| done(applied));
+        completed.drain(..).for_each(|(callback, applied)| callback(applied));
     }
 }

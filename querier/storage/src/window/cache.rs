@@ -12,41 +12,41 @@ use roaring::RoaringBitmap;
 use tricord_model::{Labels, Matcher, ShardId, TraceId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::events::{Header, Minutes};
-use crate::metrics::values::Block;
+use crate::events::{BlockHeader, MinuteCounts};
+use crate::metrics::values::ValueBlock;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
-use crate::traces::Kept;
+use crate::traces::RawMessage;
 
 /// The location of a series' values in a generation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct ValueLocation {
     pub(crate) block: u32,
     pub(crate) slot: u32,
 }
 
 /// A series that a query selected in a generation.
 #[derive(Clone, Debug)]
-pub(crate) struct Row {
+pub(crate) struct CachedSeries {
     pub(crate) fingerprint: u128,
     pub(crate) labels: Labels,
-    pub(crate) place: Place,
+    pub(crate) location: ValueLocation,
 }
 
 /// The block number and header of each log block.
-pub(crate) type Headers = Vec<(u32, Arc<Header>)>;
+pub(crate) type LogBlockHeaders = Vec<(u32, Arc<BlockHeader>)>;
 
 /// The per-minute counts of each log block, in the order of [`LogBlockHeaders`]. `None` if a block has no
 /// counts.
-pub(crate) type AllMinutes = Vec<Option<Arc<Minutes>>>;
+pub(crate) type BlockMinuteCounts = Vec<Option<Arc<MinuteCounts>>>;
 
 /// The resources and scopes of the spans in a window.
-pub(crate) struct Contexts {
+pub(crate) struct CachedSpanContexts {
     /// The earliest and latest span start time.
     pub(crate) min_ns: u64,
     pub(crate) max_ns: u64,
     /// The distinct resource and scope pairs.
-    pub(crate) all: Vec<[Kept; 2]>,
+    pub(crate) pairs: Vec<[RawMessage; 2]>,
     /// A hash of all pairs. Many shards have the same set, which a query then visits only once.
     pub(crate) hash: u128,
 }
@@ -57,7 +57,7 @@ pub(crate) struct SpanFilters {
     bytes: Vec<u8>,
     ends: Vec<(u32, u32)>,
     /// Whether there are blocks without a filter.
-    pub(crate) lacks_some: bool,
+    pub(crate) is_incomplete: bool,
 }
 
 impl SpanFilters {
@@ -78,93 +78,101 @@ impl SpanFilters {
 }
 
 /// The timestamp columns of a block.
-pub(crate) type Times = Vec<Vec<i64>>;
+pub(crate) type TimestampColumns = Vec<Vec<i64>>;
 
 #[derive(Clone)]
-enum Item {
-    Block(Arc<Block>),
-    Times(Arc<Times>),
-    Rows(Arc<Vec<Row>>),
-    Texts(Arc<Vec<String>>),
-    Places(Arc<RoaringBitmap>),
-    Headers(Arc<Headers>),
-    Minutes(Arc<AllMinutes>),
-    Contexts(Arc<Contexts>),
+enum CacheItem {
+    Block(Arc<ValueBlock>),
+    TimestampColumns(Arc<TimestampColumns>),
+    Series(Arc<Vec<CachedSeries>>),
+    Strings(Arc<Vec<String>>),
+    Positions(Arc<RoaringBitmap>),
+    LogBlockHeaders(Arc<LogBlockHeaders>),
+    Minutes(Arc<BlockMinuteCounts>),
+    CachedSpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
     Traces(Arc<Vec<TraceId>>),
 }
 
 /// Estimated memory per item in addition to its content.
-const OVERHEAD: u64 = 96;
+const ITEM_OVERHEAD_BYTES: u64 = 96;
 /// Estimated memory per series. Most of it is labels, which may be shared with other generations.
-const ROW_BYTES: u64 = 256;
+const SERIES_BYTES: u64 = 256;
 /// An item is not cached if it is larger than the capacity divided by this value.
-const LARGEST_PART: u64 = 64;
+const MAX_ITEM_SIZE_DIVISOR: u64 = 64;
 
 #[derive(Clone)]
-struct Bytes;
+struct ByteWeighter;
 
-impl Weighter<u128, Item> for Bytes {
-    fn weight(&self, _key: &u128, item: &Item) -> u64 {
-        OVERHEAD
+impl Weighter<u128, CacheItem> for ByteWeighter {
+    fn weight(&self, _key: &u128, item: &CacheItem) -> u64 {
+        ITEM_OVERHEAD_BYTES
             + match item {
-                Item::Block(block) => block.bytes() as u64,
-                Item::Times(columns) => columns.iter().map(|column| 24 + column.len() as u64 * 8).sum(),
-                Item::Rows(rows) => rows.len() as u64 * ROW_BYTES,
-                Item::Texts(texts) => texts.iter().map(|text| 24 + text.len() as u64).sum(),
-                Item::Places(places) => places.serialized_size() as u64,
-                Item::Headers(headers) => headers.iter().map(|(_, header)| header.memory() as u64).sum(),
-                Item::Minutes(all) => {
-                    all.iter().map(|of| 8 + of.as_ref().map_or(0, |of| of.memory()) as u64).sum()
+                CacheItem::Block(block) => block.bytes() as u64,
+                CacheItem::TimestampColumns(columns) => {
+                    columns.iter().map(|column| 24 + column.len() as u64 * 8).sum()
                 }
-                Item::Contexts(of) => {
-                    let bytes = |[resource, scope]: &[Kept; 2]| resource.bytes.len() + scope.bytes.len();
-                    of.all.iter().map(|context| (size_of_val(context) + bytes(context)) as u64).sum()
+                CacheItem::Series(series) => series.len() as u64 * SERIES_BYTES,
+                CacheItem::Strings(strings) => strings.iter().map(|string| 24 + string.len() as u64).sum(),
+                CacheItem::Positions(positions) => positions.serialized_size() as u64,
+                CacheItem::LogBlockHeaders(headers) => {
+                    headers.iter().map(|(_, header)| header.memory_bytes() as u64).sum()
                 }
-                Item::SpanFilters(of) => (of.bytes.capacity() + of.ends.capacity() * 8) as u64,
-                Item::Traces(traces) => size_of_val(traces.as_slice()) as u64,
+                CacheItem::Minutes(all) => all
+                    .iter()
+                    .map(|counts| 8 + counts.as_ref().map_or(0, |counts| counts.memory_bytes()) as u64)
+                    .sum(),
+                CacheItem::CachedSpanContexts(contexts) => {
+                    let bytes =
+                        |[resource, scope]: &[RawMessage; 2]| resource.bytes.len() + scope.bytes.len();
+                    contexts.pairs.iter().map(|context| (size_of_val(context) + bytes(context)) as u64).sum()
+                }
+                CacheItem::SpanFilters(filters) => {
+                    (filters.bytes.capacity() + filters.ends.capacity() * 8) as u64
+                }
+                CacheItem::Traces(traces) => size_of_val(traces.as_slice()) as u64,
             }
     }
 }
 
 /// The read cache of a data node, limited by size in bytes.
 pub(crate) struct ReadCache {
-    items: Cache<u128, Item, Bytes>,
-    largest: u64,
+    items: Cache<u128, CacheItem, ByteWeighter>,
+    max_item_bytes: u64,
     seed: u64,
 }
 
 /// The kind of item that a key identifies.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum CacheKeyKind {
     Block = 1,
-    Times = 2,
-    Rows = 3,
-    Texts = 4,
-    Places = 5,
+    TimestampColumns = 2,
+    Series = 3,
+    Strings = 4,
+    Positions = 5,
     /// Positions of a shard's generations that have matching series.
-    Having = 6,
+    MatchingGenerations = 6,
     LogHeaders = 7,
     /// Traces that are stored in several runs of blocks.
-    Scattered = 8,
+    ScatteredTraces = 8,
     LogMinutes = 9,
     SpanContexts = 10,
     SpanFilters = 11,
     /// Positions of the shards with matching series, among the shards that have generations.
-    ShardsHaving = 12,
+    MatchingShards = 12,
     /// Positions of a shard's generations that contain long spans.
     LongSpans = 13,
 }
 
 /// Builds a cache key.
-pub(crate) struct Key {
+pub(crate) struct CacheKeyBuilder {
     bytes: Vec<u8>,
     seed: u64,
 }
 
-impl Key {
-    fn new(kind: Kind, seed: u64) -> Self {
+impl CacheKeyBuilder {
+    fn new(kind: CacheKeyKind, seed: u64) -> Self {
         let mut bytes = Vec::with_capacity(256);
         bytes.push(kind as u8);
         Self { bytes, seed }
@@ -186,14 +194,14 @@ impl Key {
     pub(crate) fn generation(
         &mut self,
         shard: ShardId,
-        (window_ms, listed): &(i64, ManifestEntry),
+        (window_ms, entry): &(i64, ManifestEntry),
     ) -> &mut Self {
         let numbers = [
             window_ms.cast_unsigned(),
-            u64::from(listed.class) << 32 | u64::from(listed.number),
+            u64::from(entry.class) << 32 | u64::from(entry.number),
             u64::from(shard.0),
-            listed.through.0,
-            listed.records[Signal::Metrics],
+            entry.through.0,
+            entry.records[Signal::Metrics],
         ];
         self.bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
         self
@@ -217,153 +225,161 @@ impl ReadCache {
     pub(crate) fn new(bytes: usize, seed: u64) -> Self {
         let bytes = bytes as u64;
         let items = (bytes / 8192).max(64) as usize;
-        Self { items: Cache::with_weighter(items, bytes, Bytes), largest: bytes / LARGEST_PART, seed }
+        Self {
+            items: Cache::with_weighter(items, bytes, ByteWeighter),
+            max_item_bytes: bytes / MAX_ITEM_SIZE_DIVISOR,
+            seed,
+        }
     }
 
     /// Starts building a key.
-    pub(crate) fn key(&self, kind: Kind) -> Key {
-        Key::new(kind, self.seed)
+    pub(crate) fn key(&self, kind: CacheKeyKind) -> CacheKeyBuilder {
+        CacheKeyBuilder::new(kind, self.seed)
     }
 
-    fn put(&self, key: u128, item: Item) {
-        if Bytes.weight(&key, &item) <= self.largest {
+    fn put(&self, key: u128, item: CacheItem) {
+        if ByteWeighter.weight(&key, &item) <= self.max_item_bytes {
             self.items.insert(key, item);
         }
     }
 
     /// Returns the item for `key`. On a miss, calls `load` and caches the result.
-    fn get<T, E>(
+    fn get_or_load<T, E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<T, E>,
-        found: impl FnOnce(Item) -> Option<Arc<T>>,
-        item: impl FnOnce(Arc<T>) -> Item,
+        load: impl FnOnce() -> Result<T, E>,
+        extract: impl FnOnce(CacheItem) -> Option<Arc<T>>,
+        wrap: impl FnOnce(Arc<T>) -> CacheItem,
     ) -> Result<Arc<T>, E> {
-        if let Some(known) = self.items.get(&key).and_then(found) {
-            return Ok(known);
+        if let Some(cached) = self.items.get(&key).and_then(extract) {
+            return Ok(cached);
         }
-        let new = Arc::new(read()?);
-        self.put(key, item(Arc::clone(&new)));
-        Ok(new)
+        let loaded = Arc::new(load()?);
+        self.put(key, wrap(Arc::clone(&loaded)));
+        Ok(loaded)
     }
 
     /// Gets or loads a value block.
     pub(crate) fn block<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Block, E>,
-    ) -> Result<Arc<Block>, E> {
-        let found = |item| if let Item::Block(block) = item { Some(block) } else { None };
-        self.get(key, read, found, Item::Block)
+        load: impl FnOnce() -> Result<ValueBlock, E>,
+    ) -> Result<Arc<ValueBlock>, E> {
+        let extract = |item| if let CacheItem::Block(block) = item { Some(block) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Block)
     }
 
     /// Gets or loads a timestamp block.
     pub(crate) fn times<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Times, E>,
-    ) -> Result<Arc<Times>, E> {
-        let found = |item| if let Item::Times(times) = item { Some(times) } else { None };
-        self.get(key, read, found, Item::Times)
+        load: impl FnOnce() -> Result<TimestampColumns, E>,
+    ) -> Result<Arc<TimestampColumns>, E> {
+        let extract = |item| if let CacheItem::TimestampColumns(times) = item { Some(times) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::TimestampColumns)
     }
 
     /// Gets or loads log block headers.
     pub(crate) fn headers<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Headers, E>,
-    ) -> Result<Arc<Headers>, E> {
-        let found = |item| if let Item::Headers(headers) = item { Some(headers) } else { None };
-        self.get(key, read, found, Item::Headers)
+        load: impl FnOnce() -> Result<LogBlockHeaders, E>,
+    ) -> Result<Arc<LogBlockHeaders>, E> {
+        let extract =
+            |item| if let CacheItem::LogBlockHeaders(headers) = item { Some(headers) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::LogBlockHeaders)
     }
 
     /// Gets or loads per-minute log record counts.
     pub(crate) fn minutes<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<AllMinutes, E>,
-    ) -> Result<Arc<AllMinutes>, E> {
-        let found = |item| if let Item::Minutes(minutes) = item { Some(minutes) } else { None };
-        self.get(key, read, found, Item::Minutes)
+        load: impl FnOnce() -> Result<BlockMinuteCounts, E>,
+    ) -> Result<Arc<BlockMinuteCounts>, E> {
+        let extract = |item| if let CacheItem::Minutes(minutes) = item { Some(minutes) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Minutes)
     }
 
     /// Gets or loads span resources and scopes.
     pub(crate) fn contexts<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Contexts, E>,
-    ) -> Result<Arc<Contexts>, E> {
-        let found = |item| if let Item::Contexts(contexts) = item { Some(contexts) } else { None };
-        self.get(key, read, found, Item::Contexts)
+        load: impl FnOnce() -> Result<CachedSpanContexts, E>,
+    ) -> Result<Arc<CachedSpanContexts>, E> {
+        let extract =
+            |item| if let CacheItem::CachedSpanContexts(contexts) = item { Some(contexts) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::CachedSpanContexts)
     }
 
     /// Gets or loads the Bloom filters of span blocks.
     pub(crate) fn span_filters<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<SpanFilters, E>,
+        load: impl FnOnce() -> Result<SpanFilters, E>,
     ) -> Result<Arc<SpanFilters>, E> {
-        let found = |item| if let Item::SpanFilters(filters) = item { Some(filters) } else { None };
-        self.get(key, read, found, Item::SpanFilters)
+        let extract = |item| if let CacheItem::SpanFilters(filters) = item { Some(filters) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::SpanFilters)
     }
 
     /// Gets or loads a sorted list of trace IDs.
     pub(crate) fn traces<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Vec<TraceId>, E>,
+        load: impl FnOnce() -> Result<Vec<TraceId>, E>,
     ) -> Result<Arc<Vec<TraceId>>, E> {
-        let found = |item| if let Item::Traces(traces) = item { Some(traces) } else { None };
-        self.get(key, read, found, Item::Traces)
+        let extract = |item| if let CacheItem::Traces(traces) = item { Some(traces) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Traces)
     }
 
     /// Returns the maximum number of series in a selection that is cached with labels.
-    pub(crate) fn most_rows(&self) -> u64 {
+    pub(crate) fn max_cached_series(&self) -> u64 {
         // Tests have few series, so they need a low limit to exceed it.
-        if cfg!(test) { 3 } else { self.largest / ROW_BYTES }
+        if cfg!(test) { 3 } else { self.max_item_bytes / SERIES_BYTES }
     }
 
     /// Returns a generation's series selection if it is cached.
-    pub(crate) fn known_rows(&self, key: u128) -> Option<Arc<Vec<Row>>> {
-        self.items.get(&key).and_then(|item| if let Item::Rows(rows) = item { Some(rows) } else { None })
+    pub(crate) fn cached_series(&self, key: u128) -> Option<Arc<Vec<CachedSeries>>> {
+        self.items
+            .get(&key)
+            .and_then(|item| if let CacheItem::Series(series) = item { Some(series) } else { None })
     }
 
     /// Gets or loads a generation's series selection.
-    pub(crate) fn rows<E>(
+    pub(crate) fn series<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Vec<Row>, E>,
-    ) -> Result<Arc<Vec<Row>>, E> {
-        let found = |item| if let Item::Rows(rows) = item { Some(rows) } else { None };
-        self.get(key, read, found, Item::Rows)
+        load: impl FnOnce() -> Result<Vec<CachedSeries>, E>,
+    ) -> Result<Arc<Vec<CachedSeries>>, E> {
+        let extract = |item| if let CacheItem::Series(series) = item { Some(series) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Series)
     }
 
     /// Returns a set of positions if it is cached.
-    pub(crate) fn known_places(&self, key: u128) -> Option<Arc<RoaringBitmap>> {
+    pub(crate) fn cached_positions(&self, key: u128) -> Option<Arc<RoaringBitmap>> {
         self.items
             .get(&key)
-            .and_then(|item| if let Item::Places(places) = item { Some(places) } else { None })
+            .and_then(|item| if let CacheItem::Positions(positions) = item { Some(positions) } else { None })
     }
 
     /// Gets or loads a set of positions: of the matching series in a generation, or of the generations or
     /// shards with matches.
-    pub(crate) fn places<E>(
+    pub(crate) fn positions<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<RoaringBitmap, E>,
+        load: impl FnOnce() -> Result<RoaringBitmap, E>,
     ) -> Result<Arc<RoaringBitmap>, E> {
-        let found = |item| if let Item::Places(places) = item { Some(places) } else { None };
-        self.get(key, read, found, Item::Places)
+        let extract = |item| if let CacheItem::Positions(positions) = item { Some(positions) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Positions)
     }
 
     /// Gets or loads label names or values.
-    pub(crate) fn texts<E>(
+    pub(crate) fn strings<E>(
         &self,
         key: u128,
-        read: impl FnOnce() -> Result<Vec<String>, E>,
+        load: impl FnOnce() -> Result<Vec<String>, E>,
     ) -> Result<Arc<Vec<String>>, E> {
-        let found = |item| if let Item::Texts(texts) = item { Some(texts) } else { None };
-        self.get(key, read, found, Item::Texts)
+        let extract = |item| if let CacheItem::Strings(strings) = item { Some(strings) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Strings)
     }
 }
 
@@ -371,40 +387,40 @@ impl ReadCache {
 mod tests {
     use super::*;
 
-    fn texts(cache: &ReadCache, key: u128, text: &str) -> Arc<Vec<String>> {
-        cache.texts(key, || Ok::<_, ()>(vec![text.to_owned()])).unwrap()
+    fn strings(cache: &ReadCache, key: u128, string: &str) -> Arc<Vec<String>> {
+        cache.strings(key, || Ok::<_, ()>(vec![string.to_owned()])).unwrap()
     }
 
     #[test]
-    fn what_was_read_is_kept_until_the_bound() {
+    fn caches_items_within_size_limit() {
         let cache = ReadCache::new(64 << 10, 7);
         let key = |n: u64| {
-            let mut key = cache.key(Kind::Texts);
+            let mut key = cache.key(CacheKeyKind::Strings);
             key.number(n);
             key.finish()
         };
-        assert_eq!(*texts(&cache, key(0), "a"), ["a"]);
-        assert_eq!(*texts(&cache, key(0), "b"), ["a"], "it is not read again");
+        assert_eq!(*strings(&cache, key(0), "a"), ["a"]);
+        assert_eq!(*strings(&cache, key(0), "b"), ["a"], "the second read is a cache hit");
         for n in 1..10_000 {
-            texts(&cache, key(n), &"x".repeat(200));
+            strings(&cache, key(n), &"x".repeat(200));
         }
         assert!(cache.items.weight() <= 64 << 10);
         let large = "y".repeat(4 << 10);
-        texts(&cache, key(1 << 40), &large);
-        assert_eq!(*texts(&cache, key(1 << 40), "z"), ["z"], "what would push much out is not kept");
+        strings(&cache, key(1 << 40), &large);
+        assert_eq!(*strings(&cache, key(1 << 40), "z"), ["z"], "an oversized item is not cached");
     }
 
     #[test]
-    fn a_cache_of_nothing_reads_every_time() {
+    fn zero_capacity_disables_caching() {
         let cache = ReadCache::new(0, 7);
-        assert_eq!(*texts(&cache, 1, "a"), ["a"]);
-        assert_eq!(*texts(&cache, 1, "b"), ["b"]);
+        assert_eq!(*strings(&cache, 1, "a"), ["a"]);
+        assert_eq!(*strings(&cache, 1, "b"), ["b"]);
     }
 
     #[test]
-    fn keys_tell_kinds_and_boundaries_apart() {
+    fn keys_differ_by_kind_and_field_boundaries() {
         let key = |kind, parts: &[&[u8]], number: Option<u64>| {
-            let mut key = Key::new(kind, 7);
+            let mut key = CacheKeyBuilder::new(kind, 7);
             for part in parts {
                 key.bytes(part);
             }
@@ -414,10 +430,10 @@ mod tests {
             key.finish()
         };
         let keys = [
-            key(Kind::Rows, &[b"ab", b"c"], None),
-            key(Kind::Rows, &[b"a", b"bc"], None),
-            key(Kind::Texts, &[b"ab", b"c"], None),
-            key(Kind::Rows, &[b"ab", b"c"], Some(0)),
+            key(CacheKeyKind::Series, &[b"ab", b"c"], None),
+            key(CacheKeyKind::Series, &[b"a", b"bc"], None),
+            key(CacheKeyKind::Strings, &[b"ab", b"c"], None),
+            key(CacheKeyKind::Series, &[b"ab", b"c"], Some(0)),
         ];
         let distinct: std::collections::HashSet<u128> = keys.into_iter().collect();
         assert_eq!(distinct.len(), keys.len());

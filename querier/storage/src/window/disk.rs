@@ -4,35 +4,35 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
-use tricord_model::{ShardId, Tenant, moment};
-use tricord_rocks::Visit;
+use tricord_model::{ShardId, Tenant, format_timestamp};
+use tricord_rocks::ScanVisitor;
 
-use super::cache::{Key, Kind, ReadCache};
-use super::keys::{self, Section};
+use super::cache::{CacheKeyBuilder, CacheKeyKind, ReadCache};
+use super::keys::{self, KeySection};
 use super::source::{GenerationSource, StoredValue};
 use crate::Error;
-use crate::recovery::damage::Damages;
+use crate::recovery::damage::CorruptionRegistry;
 use crate::shard::ManifestEntry;
-use crate::shard::handle::Shards;
+use crate::shard::handle::ShardRegistry;
 
 /// The store's resources that are needed to read generations.
 #[derive(Clone, Copy)]
 pub(crate) struct DiskReadContext<'a> {
     pub(crate) source: &'a dyn GenerationSource,
     /// Records the corruption that a read finds.
-    pub(crate) damages: &'a Damages,
+    pub(crate) damages: &'a CorruptionRegistry,
     /// Used to check whether a generation is still live. If `None`, all generations are assumed to be live.
-    pub(crate) shards: Option<&'a Shards>,
+    pub(crate) shards: Option<&'a ShardRegistry>,
     pub(crate) window_len_ms: i64,
     /// The I/O policy of the query. `None` for background work.
-    pub(crate) patience: Option<&'a IoPolicy>,
+    pub(crate) io_policy: Option<&'a IoPolicy>,
 }
 
 /// Controls whether a reader may block on file I/O, and records whether it has read files.
 #[derive(Debug, Default)]
 pub(crate) struct IoPolicy {
     /// If set, the reader must not read files and must finish by this time.
-    pub(crate) until: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
     has_needed_files: AtomicBool,
     steps: AtomicU8,
 }
@@ -40,7 +40,7 @@ pub(crate) struct IoPolicy {
 impl IoPolicy {
     /// Returns `true` on every eighth call. Reading the clock costs as much as searching a shard that has no
     /// matches.
-    pub(crate) fn should_look(&self) -> bool {
+    pub(crate) fn should_check_deadline(&self) -> bool {
         let steps = self.steps.load(Ordering::Relaxed);
         self.steps.store(steps.wrapping_add(1), Ordering::Relaxed);
         steps.is_multiple_of(8)
@@ -48,8 +48,8 @@ impl IoPolicy {
 
     /// Records that a file is about to be read. Returns [`Error::Cancelled`] if the reader must not block on
     /// I/O.
-    pub(crate) fn need_files(&self) -> Result<(), Error> {
-        if self.until.is_some() {
+    pub(crate) fn begin_file_read(&self) -> Result<(), Error> {
+        if self.deadline.is_some() {
             return Err(Error::Cancelled);
         }
         self.has_needed_files.store(true, Ordering::Relaxed);
@@ -63,7 +63,7 @@ impl IoPolicy {
 
 /// Reads one tenant's data in one generation of a shard.
 pub(crate) struct GenerationReader<'a> {
-    on: DiskReadContext<'a>,
+    context: DiskReadContext<'a>,
     pub(crate) cache: &'a ReadCache,
     shard: ShardId,
     window_ms: i64,
@@ -71,51 +71,61 @@ pub(crate) struct GenerationReader<'a> {
     /// The key prefix. It is built on the first file read, because the cache serves most requests.
     prefix: OnceLock<Vec<u8>>,
     /// Distinguishes this generation from any other that has the same number.
-    listed: ManifestEntry,
+    manifest_entry: ManifestEntry,
     /// Stored bytes read so far.
-    pub(crate) bytes: &'a AtomicU64,
+    pub(crate) bytes_read: &'a AtomicU64,
 }
 
 impl<'a> GenerationReader<'a> {
     pub(crate) fn new(
-        on: DiskReadContext<'a>,
+        context: DiskReadContext<'a>,
         cache: &'a ReadCache,
-        (window_ms, listed): (i64, ManifestEntry),
+        (window_ms, manifest_entry): (i64, ManifestEntry),
         shard: ShardId,
         tenant: &'a Tenant,
-        bytes: &'a AtomicU64,
+        bytes_read: &'a AtomicU64,
     ) -> Self {
-        Self { on, cache, shard, window_ms, tenant, prefix: OnceLock::new(), listed, bytes }
+        Self { context, cache, shard, window_ms, tenant, prefix: OnceLock::new(), manifest_entry, bytes_read }
     }
 
     /// Passes a result through, but reports a corruption error against this generation.
-    pub(crate) fn told<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
-        read.map_err(|error| match error {
-            Error::Corrupt(why) => self.damaged(why),
-            Error::Rocks(error) if error.is_corruption() => self.damaged(error.to_string()),
+    pub(crate) fn attribute_corruption<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        result.map_err(|error| match error {
+            Error::Corrupt(reason) => self.report_corruption(reason),
+            Error::Rocks(error) if error.is_corruption() => self.report_corruption(error.to_string()),
             other => other,
         })
     }
 
-    pub(crate) fn damaged(&self, why: String) -> Error {
-        let span_ms = self.on.window_len_ms.saturating_mul(i64::from(self.listed.windows));
+    pub(crate) fn report_corruption(&self, reason: String) -> Error {
+        let duration_ms =
+            self.context.window_len_ms.saturating_mul(i64::from(self.manifest_entry.window_count));
         if !self.is_live() {
-            let until = moment(self.window_ms.saturating_add(span_ms));
-            return Error::Removed { shard: self.shard, from: moment(self.window_ms), until };
+            let until = format_timestamp(self.window_ms.saturating_add(duration_ms));
+            return Error::Removed { shard: self.shard, from: format_timestamp(self.window_ms), until };
         }
-        self.on.damages.meet(self.shard, self.window_ms, &self.listed, span_ms, why)
+        self.context.damages.record_corruption(
+            self.shard,
+            self.window_ms,
+            &self.manifest_entry,
+            duration_ms,
+            reason,
+        )
     }
 
     /// Returns whether the shard still lists this generation. Retention, compaction or a snapshot
     /// installation may remove it during a read, which is not corruption.
     fn is_live(&self) -> bool {
-        let Some(shards) = self.on.shards else { return true };
+        let Some(shards) = self.context.shards else { return true };
         let Some(handle) = shards.find(self.shard) else { return false };
         // The caller may already hold this lock. Ignore the `deleted` field, which a purge may have updated
         // in the meantime.
         let state = handle.state.read_recursive();
         let mut manifest = state.manifest.get(&self.window_ms).into_iter().flatten();
-        manifest.any(|listed| ManifestEntry { deleted: self.listed.deleted, ..*listed } == self.listed)
+        manifest.any(|entry| {
+            ManifestEntry { deletes_applied_through: self.manifest_entry.deletes_applied_through, ..*entry }
+                == self.manifest_entry
+        })
     }
 
     /// Visits the key-value pairs of a range in order, until the visitor returns `false`.
@@ -124,59 +134,62 @@ impl<'a> GenerationReader<'a> {
         family: &str,
         from: &[u8],
         to: &[u8],
-        visit: Visit<'_, Error>,
+        visit: ScanVisitor<'_, Error>,
     ) -> Result<(), Error> {
-        self.told(self.source()?.scan(family, from, to, visit))
+        self.attribute_corruption(self.source()?.scan(family, from, to, visit))
     }
 
-    pub(crate) fn key(&self, kind: Kind) -> Key {
+    pub(crate) fn cache_key(&self, kind: CacheKeyKind) -> CacheKeyBuilder {
         let mut key = self.cache.key(kind);
-        key.bytes(self.tenant.as_str().as_bytes()).generation(self.shard, &(self.window_ms, self.listed));
+        key.bytes(self.tenant.as_str().as_bytes())
+            .generation(self.shard, &(self.window_ms, self.manifest_entry));
         key
     }
 
     /// Returns whether the generation has the compacted layout.
-    pub(crate) fn is_merged(&self) -> bool {
-        self.listed.is_merged
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.manifest_entry.is_compacted
     }
 
     /// Returns the generation's source, or [`Error::Cancelled`] if the reader must not block on I/O.
     pub(crate) fn source(&self) -> Result<&'a dyn GenerationSource, Error> {
-        self.on.patience.map_or(Ok(()), IoPolicy::need_files)?;
-        Ok(self.on.source)
+        self.context.io_policy.map_or(Ok(()), IoPolicy::begin_file_read)?;
+        Ok(self.context.source)
     }
 
     /// Returns the key prefix of the tenant's data in this generation.
     pub(crate) fn prefix(&self) -> &[u8] {
-        self.prefix
-            .get_or_init(|| keys::tenant(self.listed.generation(self.window_ms), self.shard, self.tenant))
+        self.prefix.get_or_init(|| {
+            keys::tenant(self.manifest_entry.generation(self.window_ms), self.shard, self.tenant)
+        })
     }
 
     /// Returns the key range of a section's blocks. `window_index` restricts it to one window of a compacted
     /// generation.
-    pub(crate) fn block_range(&self, section: Section, place: Option<u16>) -> (Vec<u8>, Vec<u8>) {
-        let Some(place) = place else {
+    pub(crate) fn block_range(&self, section: KeySection, window_index: Option<u16>) -> (Vec<u8>, Vec<u8>) {
+        let Some(window_index) = window_index else {
             let prefix = keys::section(self.prefix(), section);
-            return (prefix.clone(), keys::after(&prefix));
+            return (prefix.clone(), keys::prefix_end(&prefix));
         };
-        let first = |place| keys::block(self.prefix(), section, place * keys::BLOCKS_PER_WINDOW);
-        (first(u32::from(place)), first(u32::from(place) + 1))
+        let first_key =
+            |window_index| keys::block(self.prefix(), section, window_index * keys::BLOCKS_PER_WINDOW);
+        (first_key(u32::from(window_index)), first_key(u32::from(window_index) + 1))
     }
 
     pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'a>>, Error> {
-        let value = self.told(self.source()?.get(family, key))?;
-        self.bytes.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
+        let value = self.attribute_corruption(self.source()?.get(family, key))?;
+        self.bytes_read.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
         Ok(value)
     }
 
-    pub(crate) fn block(
+    pub(crate) fn required_block(
         &self,
         family: &str,
-        section: Section,
+        section: KeySection,
         number: u32,
     ) -> Result<StoredValue<'a>, Error> {
         let key = keys::block(self.prefix(), section, number);
         self.get(family, &key)?
-            .ok_or_else(|| self.damaged(format!("block {number} of {section:?} is missing")))
+            .ok_or_else(|| self.report_corruption(format!("block {number} of {section:?} is missing")))
     }
 }

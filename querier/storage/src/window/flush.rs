@@ -13,21 +13,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tricord_model::{Seq, ShardId, Tenant};
 
-use super::keys::{self, Generation, Section};
+use super::keys::{self, GenerationId, KeySection};
 use crate::config::{FlushReport, StoreStats};
 use crate::error::Error;
-use crate::metrics::label_sets::Excerpt;
-use crate::metrics::registry::Registry;
+use crate::metrics::label_sets::LabelSnapshot;
+use crate::metrics::registry::SeriesRegistry;
 use crate::recovery::ledger_writer::LedgerWriter;
 use crate::shard::memtable::MemTable;
 use crate::shard::{ManifestEntry, Shard};
-use crate::signal::{Records, SIGNALS, Signal};
+use crate::signal::{RecordCounts, SIGNALS, Signal};
 use crate::store_core::StoreCore;
-use crate::traces::rollup::Known;
-pub(crate) use writer::Writer;
+use crate::traces::rollup::ExistingSpans;
+pub(crate) use writer::FlushWriter;
 
 /// The input of a flush from one shard for one window.
-pub(crate) struct Job {
+pub(crate) struct FlushJob {
     pub(crate) shard: ShardId,
     /// The start of the window, in milliseconds.
     pub(crate) window_ms: i64,
@@ -35,11 +35,11 @@ pub(crate) struct Job {
     through: Seq,
     /// Whether the shard has more committed memtables for the window, which need a separate generation.
     has_more: bool,
-    pub(crate) names: Names,
+    pub(crate) names: MemtableNames,
     /// The shard's generations that already cover the window.
-    pub(crate) before: Vec<(i64, ManifestEntry)>,
+    pub(crate) existing_generations: Vec<(i64, ManifestEntry)>,
     /// The spans that those generations have for the job's traces. A tenant without an entry gets no roll-up.
-    pub(crate) known_spans: BTreeMap<Tenant, Known>,
+    pub(crate) existing_spans: BTreeMap<Tenant, ExistingSpans>,
     /// The length of a window, in milliseconds.
     pub(crate) window_len_ms: i64,
     /// The retention class number under which each tenant's data is written.
@@ -48,35 +48,42 @@ pub(crate) struct Job {
 
 /// Resolves the series and tenant IDs that memtables use.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct MemtableNames {
     /// The series IDs and labels of each tenant. A series appears once for each memtable that contains it.
-    pub(crate) series: BTreeMap<u32, Excerpt>,
+    pub(crate) series: BTreeMap<u32, LabelSnapshot>,
     /// The tenants with data in the memtables, by ID.
     pub(crate) tenants: BTreeMap<u32, Tenant>,
 }
 
-impl Names {
-    fn of(memtables: &[Arc<MemTable>], registry: &Registry) -> Self {
+impl MemtableNames {
+    fn from_memtables(memtables: &[Arc<MemTable>], registry: &SeriesRegistry) -> Self {
         let mut names = Self::default();
         for memtable in memtables {
-            SIGNALS.iter().for_each(|(_, signal)| signal.name(&memtable.tables, registry, &mut names));
+            SIGNALS
+                .iter()
+                .for_each(|(_, signal)| signal.collect_names(&memtable.tables, registry, &mut names));
         }
         names
     }
 }
 
-impl Job {
+impl FlushJob {
     /// Returns whether the job writes to a class. A job without data still needs a manifest entry, which goes
     /// to class 0.
-    fn is_for(&self, class: u8) -> bool {
-        if self.classes.is_empty() { class == 0 } else { self.classes.values().any(|of| *of == class) }
+    fn includes_class(&self, class: u8) -> bool {
+        if self.classes.is_empty() {
+            class == 0
+        } else {
+            self.classes.values().any(|tenant_class| *tenant_class == class)
+        }
     }
 }
 
 impl Shard {
     /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.
-    pub(crate) fn seal(&mut self, choose: &dyn Fn(&Self, i64) -> bool) {
-        let chosen: Vec<i64> = self.windows.keys().copied().filter(|window| choose(self, *window)).collect();
+    pub(crate) fn seal(&mut self, should_seal: &dyn Fn(&Self, i64) -> bool) {
+        let chosen: Vec<i64> =
+            self.windows.keys().copied().filter(|window| should_seal(self, *window)).collect();
         let through = self.applied.seq;
         for window in chosen {
             if let Some(window) = self.windows.get_mut(&window) {
@@ -86,42 +93,44 @@ impl Shard {
     }
 
     /// Returns a job for the window's sealed and committed memtables, or `None` if there are none.
-    fn job(&self, window_ms: i64) -> Option<Job> {
-        let window = self.windows.get(&window_ms).filter(|_| self.damage.is_none())?;
+    fn flush_job(&self, window_ms: i64) -> Option<FlushJob> {
+        let window = self.windows.get(&window_ms).filter(|_| self.corruption.is_none())?;
         let committed = self.committed;
         let first = window.sealed.first()?.through;
         // A generation must not mix spans from before and after a sampling entry, because the later spans are
         // all kept.
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
-        let sampled = self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first);
-        let is_next = |memtable: &&Arc<MemTable>| {
-            memtable.changed() <= committed && sampled.is_none_or(|seq| memtable.through < seq)
+        let sampling_seq = self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first);
+        let is_flushable = |memtable: &&Arc<MemTable>| {
+            memtable.last_modified_seq() <= committed && sampling_seq.is_none_or(|seq| memtable.through < seq)
         };
-        let memtables: Vec<_> = window.sealed.iter().take_while(is_next).cloned().collect();
+        let memtables: Vec<_> = window.sealed.iter().take_while(is_flushable).cloned().collect();
         let through = memtables.last()?.through;
-        let behind = window.sealed.get(memtables.len());
-        let has_more = behind.is_some_and(|memtable| memtable.changed() <= committed);
-        let names = Names::of(&memtables, &self.registry);
-        let longest_ms = self.window_len_ms().saturating_mul(MAX_WINDOWS as i64);
-        let covers = |start_ms: i64, listed: &ManifestEntry| {
-            start_ms.saturating_add(self.window_len_ms().saturating_mul(i64::from(listed.windows)))
+        let next_memtable = window.sealed.get(memtables.len());
+        let has_more = next_memtable.is_some_and(|memtable| memtable.last_modified_seq() <= committed);
+        let names = MemtableNames::from_memtables(&memtables, &self.registry);
+        let longest_ms = self.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
+        let covers = |start_ms: i64, entry: &ManifestEntry| {
+            start_ms.saturating_add(self.window_len_ms().saturating_mul(i64::from(entry.window_count)))
                 > window_ms
         };
         let manifest = self.manifest.range(window_ms.saturating_sub(longest_ms)..=window_ms);
-        let before =
-            manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|listed| (*start_ms, *listed)));
-        let before = before.filter(|(start_ms, listed)| covers(*start_ms, listed)).collect();
-        let (classes, known_spans, window_len_ms) = (BTreeMap::new(), BTreeMap::new(), self.window_len_ms());
+        let existing_generations =
+            manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
+        let existing_generations =
+            existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
+        let (classes, existing_spans, window_len_ms) =
+            (BTreeMap::new(), BTreeMap::new(), self.window_len_ms());
         let shard = self.id;
-        Some(Job {
+        Some(FlushJob {
             shard,
             window_ms,
             memtables,
             through,
             has_more,
             names,
-            before,
-            known_spans,
+            existing_generations,
+            existing_spans,
             window_len_ms,
             classes,
         })
@@ -148,102 +157,105 @@ impl Flusher {
     pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
         stats.flushed_windows += self.flushed_windows.load(Ordering::Relaxed);
         stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
-        stats.log_kept_bytes += self.wal_kept_bytes.load(Ordering::Relaxed);
+        stats.wal_retained_bytes += self.wal_kept_bytes.load(Ordering::Relaxed);
     }
 
     /// Flushes the windows that [`policy`] chooses.
     pub(crate) fn flush_due(&self, now_ms: i64) -> Result<FlushReport, Error> {
         let chosen = policy::windows_to_seal(&self.core, now_ms);
-        self.write_out(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
+        self.flush(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
     }
 
     /// Seals the selected windows, and flushes every sealed memtable that is committed.
-    pub(crate) fn write_out(&self, choose: &dyn Fn(&Shard, i64) -> bool) -> Result<FlushReport, Error> {
-        self.write_out_while(choose, &|| true)
+    pub(crate) fn flush(&self, should_seal: &dyn Fn(&Shard, i64) -> bool) -> Result<FlushReport, Error> {
+        self.flush_while(should_seal, &|| true)
     }
 
     /// Like [`Flusher::flush`], but stops when `should_continue` returns `false`. The rest stays in memory
     /// and in the WAL.
-    pub(crate) fn write_out_while(
+    pub(crate) fn flush_while(
         &self,
-        choose: &dyn Fn(&Shard, i64) -> bool,
-        may_go_on: &dyn Fn() -> bool,
+        should_seal: &dyn Fn(&Shard, i64) -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<FlushReport, Error> {
-        let _one_at_a_time = self.core.locks.flush();
+        let _flush_guard = self.core.locks.flush();
         let mut windows: BTreeMap<i64, u64> = BTreeMap::new();
         let handles = self.core.handles();
         for handle in &handles {
             let mut shard = handle.state.write();
-            if shard.damage.is_some() {
+            if shard.corruption.is_some() {
                 continue;
             }
-            shard.seal(choose);
+            shard.seal(should_seal);
             for (window_ms, window) in &shard.windows {
                 if !window.sealed.is_empty() {
-                    let waiting =
-                        window.sealed.iter().filter(|memtable| memtable.changed() > shard.committed).count();
+                    let waiting = window
+                        .sealed
+                        .iter()
+                        .filter(|memtable| memtable.last_modified_seq() > shard.committed)
+                        .count();
                     *windows.entry(*window_ms).or_default() += waiting as u64;
                 }
             }
         }
         let mut report = FlushReport::default();
         for (window_ms, uncommitted) in windows {
-            if !may_go_on() {
+            if !should_continue() {
                 break;
             }
             report.uncommitted += uncommitted;
-            while self.write_window(window_ms, &mut report)? {}
+            while self.flush_window(window_ms, &mut report)? {}
         }
         // The ledger must list the new generations before the shards' bases advance past their WAL entries.
         self.ledger.write_if_stale()?;
-        self.core.rows.write_rows(self.core.log()?, &handles)?;
+        self.core.state_rows.write_rows(self.core.wal()?, &handles)?;
         Ok(report)
     }
 
     /// Writes one generation of a window. Returns whether the window has more to flush.
-    fn write_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
+    fn flush_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
         let handles = self.core.handles();
-        let mut jobs: Vec<Job> =
-            handles.iter().filter_map(|handle| handle.state.read().job(window_ms)).collect();
+        let mut jobs: Vec<FlushJob> =
+            handles.iter().filter_map(|handle| handle.state.read().flush_job(window_ms)).collect();
         if jobs.is_empty() {
             return Ok(false);
         }
         jobs.iter_mut().try_for_each(|job| self.choose_classes(job))?;
-        jobs.iter_mut().for_each(|job| job.known_spans = Known::of_job(&self.core, job));
+        jobs.iter_mut().for_each(|job| job.existing_spans = ExistingSpans::for_flush(&self.core, job));
         // After a power loss, the SST files must not contain entries that the WAL has lost.
-        self.core.sync_log()?;
+        self.core.sync_wal()?;
         let number = self.core.next_generation(window_ms);
         let (mut files, mut manifest) = (Vec::new(), Vec::with_capacity(jobs.len()));
         for class in self.core.classes.numbers() {
-            let of_class: Vec<&Job> = jobs.iter().filter(|job| job.is_for(class)).collect();
-            if of_class.is_empty() {
+            let class_jobs: Vec<&FlushJob> = jobs.iter().filter(|job| job.includes_class(class)).collect();
+            if class_jobs.is_empty() {
                 continue;
             }
-            let of = Generation { class, window_ms, number };
-            let mut writer = Writer::begin(&self.core.rocks, &self.core.staging(), of)?;
-            for job in of_class {
+            let generation = GenerationId { class, window_ms, number };
+            let mut writer = FlushWriter::create(&self.core.rocks, &self.core.staging_dir(), generation)?;
+            for job in class_jobs {
                 manifest.push((job.shard, writer.write(job)?));
             }
-            files.push(writer.close()?);
+            files.push(writer.finish()?);
         }
         self.ledger.mark_stale();
         // Ingest all classes atomically, because a manifest entry asserts that its window is flushed up to a
         // WAL entry in every class.
         report.bytes += writer::ingest(&self.core.rocks, files)?;
-        let held: u64 =
+        let memtable_samples: u64 =
             jobs.iter().flat_map(|job| &job.memtables).map(|memtable| memtable.tables.metrics.samples).sum();
-        let written: u64 = manifest.iter().map(|(_, listed)| listed.records[Signal::Metrics]).sum();
-        for (shard, listed) in manifest {
-            report.add(listed.records);
+        let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
+        for (shard, entry) in manifest {
+            report.add(entry.records);
             if let Some(handle) = self.core.find(shard) {
-                handle.state.write().written(window_ms, listed);
-                handle.measure();
+                handle.state.write().mark_flushed(window_ms, entry);
+                handle.update_memory_usage();
             }
         }
         // Mark it again, because the ledger may have been written in the meantime without the new entries.
         self.ledger.mark_stale();
         report.windows += 1;
-        self.duplicate_samples.fetch_add(held - written, Ordering::Relaxed);
+        self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
         self.flushed_windows.fetch_add(1, Ordering::Relaxed);
         Ok(jobs.iter().any(|job| job.has_more))
     }
@@ -251,18 +263,20 @@ impl Flusher {
     /// Chooses the retention class for each tenant's data, which is normally the tenant's own class. If the
     /// tenant has changed class, late data goes to the class that holds the rest of the window, unless that
     /// class expires sooner.
-    fn choose_classes(&self, job: &mut Job) -> Result<(), Error> {
+    fn choose_classes(&self, job: &mut FlushJob) -> Result<(), Error> {
         for tenant in job.names.tenants.values() {
-            let own = self.core.classes.of(tenant);
-            let mut class = own;
-            if job.before.iter().any(|(_, listed)| listed.class != class) {
-                let mut nearest = self.nearest(job, tenant, class)?;
-                for other in
-                    self.core.classes.numbers().filter(|other| self.core.classes.keeps_as_long(*other, own))
+            let tenant_class = self.core.classes.number_for_tenant(tenant);
+            let mut class = tenant_class;
+            if job.existing_generations.iter().any(|(_, entry)| entry.class != class) {
+                let mut shortest = self.shortest_generation_len(job, tenant, class)?;
+                for candidate in
+                    self.core.classes.numbers().filter(|candidate| {
+                        self.core.classes.retains_at_least_as_long(*candidate, tenant_class)
+                    })
                 {
-                    let span = self.nearest(job, tenant, other)?;
-                    if span < nearest {
-                        (class, nearest) = (other, span);
+                    let windows = self.shortest_generation_len(job, tenant, candidate)?;
+                    if windows < shortest {
+                        (class, shortest) = (candidate, windows);
                     }
                 }
             }
@@ -274,16 +288,16 @@ impl Flusher {
     /// Returns the window count of the shortest generation in a class that covers the job's window and has
     /// series of the tenant, or `u16::MAX` if there is none. In a longer generation, the series may belong to
     /// other windows.
-    fn nearest(&self, job: &Job, tenant: &Tenant, class: u8) -> Result<u16, Error> {
-        let mut nearest = u16::MAX;
-        for (start_ms, listed) in job.before.iter().filter(|(_, listed)| listed.class == class) {
-            let prefix = keys::tenant(listed.generation(*start_ms), job.shard, tenant);
-            let header = keys::section(&prefix, Section::Header);
-            if listed.windows < nearest && self.core.source().get(keys::INDEX, &header)?.is_some() {
-                nearest = listed.windows;
+    fn shortest_generation_len(&self, job: &FlushJob, tenant: &Tenant, class: u8) -> Result<u16, Error> {
+        let mut shortest = u16::MAX;
+        for (start_ms, entry) in job.existing_generations.iter().filter(|(_, entry)| entry.class == class) {
+            let prefix = keys::tenant(entry.generation(*start_ms), job.shard, tenant);
+            let header = keys::section(&prefix, KeySection::Header);
+            if entry.window_count < shortest && self.core.source().get(keys::INDEX, &header)?.is_some() {
+                shortest = entry.window_count;
             }
         }
-        Ok(nearest)
+        Ok(shortest)
     }
 
     /// Removes the WAL segments that neither this node nor a lagging replica needs.
@@ -291,51 +305,52 @@ impl Flusher {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
-        let (log, keep) = (self.core.log()?, self.core.config.keep_segments);
-        let wanted = |shard| self.core.find(shard).and_then(|handle| handle.held());
-        let mut trimmed = log.would_trim(keep, &|shard| self.core.base_seq(shard), &wanted);
+        let (wal, max_kept) = (self.core.wal()?, self.core.config.max_retained_segments);
+        let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
+        let mut trimmed = wal.preview_trim(max_kept, &|shard| self.core.base_seq(shard), &replicated);
         if trimmed.removed > 0 {
             // The ledger must record the bases before the WAL loses the entries.
             self.ledger.write()?;
-            trimmed = log.trim(keep, &|shard| self.ledger.copied_base(shard), &wanted)?;
+            trimmed = wal.trim(max_kept, &|shard| self.ledger.recorded_base(shard), &replicated)?;
         }
         self.wal_kept_bytes.store(trimmed.kept_bytes, Ordering::Relaxed);
         if trimmed.removed > 0 {
-            tracing::debug!(removed = trimmed.removed, "log segments are written out and removed");
+            tracing::debug!(removed = trimmed.removed, "removed flushed WAL segments");
         }
         Ok(())
     }
 }
 
 /// Manifest entry version for flushed generations.
-const WRITTEN_OUT: u8 = 1;
+const FLUSHED_MANIFEST_VERSION: u8 = 1;
 /// Manifest entry version for compacted generations.
-const MERGED: u8 = 2;
+const COMPACTED_MANIFEST_VERSION: u8 = 2;
 /// Manifest entry version that also records up to which WAL entry deletes have been applied.
-const CLEANED: u8 = 3;
+const PURGED_MANIFEST_VERSION: u8 = 3;
 /// Added to the version if the generation has log records. Their count then follows the sample and span
 /// counts.
-const WITH_LOGS: u8 = 3;
+const LOGS_VERSION_OFFSET: u8 = 3;
 /// Maximum number of windows that one generation covers.
-pub(crate) const MAX_WINDOWS: u64 = 64;
+pub(crate) const MAX_GENERATION_WINDOWS: u64 = 64;
 
 /// Encodes a manifest entry. For each window of a compacted generation, `replaced` has the highest generation
 /// number that it replaces, or 0.
-pub(crate) fn encode_manifest_entry(listed: &ManifestEntry, replaced: &[u32]) -> Vec<u8> {
-    let version = match (listed.deleted > listed.through, replaced.len()) {
-        (false, 0) => WRITTEN_OUT,
-        (false, 2..) => MERGED,
-        _ => CLEANED,
+pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> Vec<u8> {
+    let version = match (entry.deletes_applied_through > entry.through, replaced.len()) {
+        (false, 0) => FLUSHED_MANIFEST_VERSION,
+        (false, 2..) => COMPACTED_MANIFEST_VERSION,
+        _ => PURGED_MANIFEST_VERSION,
     };
-    let (with_logs, signals) = if listed.records[Signal::Logs] > 0 { (WITH_LOGS, 3) } else { (0, 2) };
-    let mut bytes = vec![version + with_logs];
+    let (version_offset, signals) =
+        if entry.records[Signal::Logs] > 0 { (LOGS_VERSION_OFFSET, 3) } else { (0, 2) };
+    let mut bytes = vec![version + version_offset];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
-    out.u64(listed.through.0);
-    listed.records.iter().take(signals).for_each(|count| out.u64(count));
-    if version == CLEANED {
-        out.u64(listed.deleted.0);
+    out.u64(entry.through.0);
+    entry.records.iter().take(signals).for_each(|count| out.u64(count));
+    if version == PURGED_MANIFEST_VERSION {
+        out.u64(entry.deletes_applied_through.0);
     }
-    if version != WRITTEN_OUT {
+    if version != FLUSHED_MANIFEST_VERSION {
         out.u64(replaced.len() as u64);
         replaced.iter().for_each(|number| out.u64(u64::from(*number)));
     }
@@ -344,45 +359,59 @@ pub(crate) fn encode_manifest_entry(listed: &ManifestEntry, replaced: &[u32]) ->
 
 /// Decodes the output of [`encode_manifest_entry`].
 pub(crate) fn decode_manifest_entry(
-    of: Generation,
+    generation: GenerationId,
     bytes: &[u8],
 ) -> Result<(ManifestEntry, Vec<u32>), Error> {
     let input = &mut tricord_model::codec::Reader::new(bytes);
     let (version, signals) = match input.u8()? {
-        version @ WRITTEN_OUT..=CLEANED => (version, 2),
-        version if (WRITTEN_OUT..=CLEANED).contains(&version.wrapping_sub(WITH_LOGS)) => {
-            (version - WITH_LOGS, 3)
+        version @ FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION => (version, 2),
+        version
+            if (FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION)
+                .contains(&version.wrapping_sub(LOGS_VERSION_OFFSET)) =>
+        {
+            (version - LOGS_VERSION_OFFSET, 3)
         }
         _ => {
             return Err(Error::corrupt(
-                "a manifest entry has an unknown version: it may be of a newer build",
+                "manifest entry has an unknown version; it may have been written by a newer release",
             ));
         }
     };
     let through = Seq(input.u64()?);
-    let records = Records::read(input, signals)?;
-    let deleted = if version == CLEANED { Seq(input.u64()?) } else { through };
+    let records = RecordCounts::read(input, signals)?;
+    let deleted = if version == PURGED_MANIFEST_VERSION { Seq(input.u64()?) } else { through };
     let mut replaced = Vec::new();
-    if version != WRITTEN_OUT {
+    if version != FLUSHED_MANIFEST_VERSION {
         let windows = input.u64()?;
-        let least = if version == MERGED { 2 } else { 0 };
-        if !(least..=MAX_WINDOWS).contains(&windows) {
-            return Err(Error::corrupt("a manifest entry goes over an impossible number of windows"));
+        let min_windows = if version == COMPACTED_MANIFEST_VERSION { 2 } else { 0 };
+        if !(min_windows..=MAX_GENERATION_WINDOWS).contains(&windows) {
+            return Err(Error::corrupt("manifest entry has an invalid window count"));
         }
         for _ in 0..windows {
             replaced.push(input.u32()?);
         }
     }
-    let (windows, is_merged) = (replaced.len().max(1) as u16, !replaced.is_empty());
-    let Generation { class, number, .. } = of;
-    Ok((ManifestEntry { class, number, through, deleted, records, windows, is_merged }, replaced))
+    let (windows, is_compacted) = (replaced.len().max(1) as u16, !replaced.is_empty());
+    let GenerationId { class, number, .. } = generation;
+    Ok((
+        ManifestEntry {
+            class,
+            number,
+            through,
+            deletes_applied_through: deleted,
+            records,
+            window_count: windows,
+            is_compacted,
+        },
+        replaced,
+    ))
 }
 
 /// Returns the key and value of a manifest entry that replaces no generations.
 pub(crate) fn manifest_entry_pair(
-    of: Generation,
+    generation: GenerationId,
     shard: ShardId,
-    listed: &ManifestEntry,
+    entry: &ManifestEntry,
 ) -> (Vec<u8>, Vec<u8>) {
-    (keys::manifest_entry(of, shard), encode_manifest_entry(listed, &[]))
+    (keys::manifest_entry(generation, shard), encode_manifest_entry(entry, &[]))
 }

@@ -5,7 +5,7 @@
 //! ingested first, followed by the data, which includes the manifest entries that commit the generation.
 
 use tricord_model::{Seq, ShardId, Tenant, TraceId};
-use tricord_rocks::Family;
+use tricord_rocks::ColumnFamilySpec;
 
 use crate::Error;
 
@@ -17,19 +17,19 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const DATA: &str = "data";
 
 /// All column families. The set is fixed: there are none per shard or window.
-pub(crate) const FAMILIES: [Family; 3] = [
-    Family { name: STATE, compress: true, bloom: false, block_bytes: 16 << 10 },
-    Family { name: INDEX, compress: true, bloom: true, block_bytes: 16 << 10 },
-    Family { name: DATA, compress: false, bloom: false, block_bytes: 16 << 10 },
+pub(crate) const FAMILIES: [ColumnFamilySpec; 3] = [
+    ColumnFamilySpec { name: STATE, compress: true, bloom: false, block_bytes: 16 << 10 },
+    ColumnFamilySpec { name: INDEX, compress: true, bloom: true, block_bytes: 16 << 10 },
+    ColumnFamilySpec { name: DATA, compress: false, bloom: false, block_bytes: 16 << 10 },
 ];
 
-const MANIFEST: u8 = 0;
-const CONTENT: u8 = 1;
+const KIND_MANIFEST: u8 = 0;
+const KIND_CONTENT: u8 = 1;
 
 /// The kind of data under a key. It follows the generation, shard and tenant in the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum Section {
+pub(crate) enum KeySection {
     /// Index: the tenant's series count.
     Header = 1,
     /// Index: series labels, in blocks.
@@ -80,7 +80,7 @@ pub(crate) const ROLLUPS_PER_LEVEL: u32 = 1 << 16;
 
 /// Identifies a generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Generation {
+pub(crate) struct GenerationId {
     /// The number of the retention class.
     pub(crate) class: u8,
     /// The window's start, in milliseconds.
@@ -91,16 +91,16 @@ pub(crate) struct Generation {
 
 /// Returns the block number at the end of a key.
 pub(crate) fn block_number(key: &[u8]) -> Result<u32, Error> {
-    let number = key.last_chunk::<4>().ok_or_else(|| Error::corrupt("the key of a block is malformed"))?;
+    let number = key.last_chunk::<4>().ok_or_else(|| Error::corrupt("malformed block key"))?;
     Ok(u32::from_be_bytes(*number))
 }
 
 /// Encodes a timestamp with its sign bit flipped, so that byte order matches numeric order.
-fn sortable(time_ms: i64) -> [u8; 8] {
+fn encode_sortable(time_ms: i64) -> [u8; 8] {
     ((time_ms as u64) ^ (1 << 63)).to_be_bytes()
 }
 
-fn unsortable(bytes: [u8; 8]) -> i64 {
+fn decode_sortable(bytes: [u8; 8]) -> i64 {
     (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn window(class: u8, window_ms: i64) -> Vec<u8> {
     // Reserve space for the usual key suffix.
     let mut key = Vec::with_capacity(48);
     key.push(class);
-    key.extend_from_slice(&sortable(window_ms));
+    key.extend_from_slice(&encode_sortable(window_ms));
     key
 }
 
@@ -119,25 +119,25 @@ pub(crate) fn windows_end() -> Vec<u8> {
 }
 
 /// Returns the key prefix of a generation.
-pub(crate) fn generation(generation: Generation) -> Vec<u8> {
+pub(crate) fn generation(generation: GenerationId) -> Vec<u8> {
     let mut key = window(generation.class, generation.window_ms);
     key.extend_from_slice(&generation.number.to_be_bytes());
     key
 }
 
 /// Returns the generation that a key belongs to.
-pub(crate) fn parse_generation(key: &[u8]) -> Option<Generation> {
+pub(crate) fn parse_generation(key: &[u8]) -> Option<GenerationId> {
     let (class, rest) = key.split_first()?;
     let (window, rest) = rest.split_first_chunk::<8>()?;
     let (number, _) = rest.split_first_chunk::<4>()?;
-    let (window_ms, number) = (unsortable(*window), u32::from_be_bytes(*number));
-    Some(Generation { class: *class, window_ms, number })
+    let (window_ms, number) = (decode_sortable(*window), u32::from_be_bytes(*number));
+    Some(GenerationId { class: *class, window_ms, number })
 }
 
 /// Returns the key of a shard's manifest entry in a generation.
-pub(crate) fn manifest_entry(of: Generation, shard: ShardId) -> Vec<u8> {
-    let mut key = generation(of);
-    key.push(MANIFEST);
+pub(crate) fn manifest_entry(generation_id: GenerationId, shard: ShardId) -> Vec<u8> {
+    let mut key = generation(generation_id);
+    key.push(KIND_MANIFEST);
     key.extend_from_slice(&shard.0.to_be_bytes());
     key
 }
@@ -145,27 +145,27 @@ pub(crate) fn manifest_entry(of: Generation, shard: ShardId) -> Vec<u8> {
 /// Returns the shard of a manifest entry key, or `None` for other keys.
 pub(crate) fn parse_manifest_entry(key: &[u8]) -> Option<ShardId> {
     let (kind, shard) = key.get(13..)?.split_first()?;
-    (*kind == MANIFEST).then_some(())?;
+    (*kind == KIND_MANIFEST).then_some(())?;
     Some(ShardId(u32::from_be_bytes(shard.try_into().ok()?)))
 }
 
 /// Returns the first key after a generation's manifest entries, which is also the prefix of its content.
-pub(crate) fn manifest_end(of: Generation) -> Vec<u8> {
-    let mut key = generation(of);
-    key.push(CONTENT);
+pub(crate) fn manifest_end(generation_id: GenerationId) -> Vec<u8> {
+    let mut key = generation(generation_id);
+    key.push(KIND_CONTENT);
     key
 }
 
 /// Returns the key prefix of a shard in a generation.
-pub(crate) fn shard(of: Generation, shard: ShardId) -> Vec<u8> {
-    let mut key = manifest_end(of);
+pub(crate) fn shard(generation_id: GenerationId, shard: ShardId) -> Vec<u8> {
+    let mut key = manifest_end(generation_id);
     key.extend_from_slice(&shard.0.to_be_bytes());
     key
 }
 
 /// Returns the key prefix of a tenant in a shard of a generation.
-pub(crate) fn tenant(of: Generation, of_shard: ShardId, tenant: &Tenant) -> Vec<u8> {
-    let mut key = shard(of, of_shard);
+pub(crate) fn tenant(generation_id: GenerationId, shard_id: ShardId, tenant: &Tenant) -> Vec<u8> {
+    let mut key = shard(generation_id, shard_id);
     key.extend_from_slice(tenant.as_str().as_bytes());
     key.push(0);
     key
@@ -178,15 +178,15 @@ pub(crate) fn parse_tenant<'k>(prefix: &[u8], key: &'k [u8]) -> Option<&'k str> 
 }
 
 /// Returns the key prefix of a section under the tenant prefix `prefix`.
-pub(crate) fn section(prefix: &[u8], section: Section) -> Vec<u8> {
+pub(crate) fn section(prefix: &[u8], section: KeySection) -> Vec<u8> {
     let mut key = prefix.to_vec();
     key.push(section as u8);
     key
 }
 
 /// Returns the key of a numbered block in a section.
-pub(crate) fn block(prefix: &[u8], of: Section, number: u32) -> Vec<u8> {
-    let mut key = section(prefix, of);
+pub(crate) fn block(prefix: &[u8], kind: KeySection, number: u32) -> Vec<u8> {
+    let mut key = section(prefix, kind);
     key.extend_from_slice(&number.to_be_bytes());
     key
 }
@@ -194,7 +194,7 @@ pub(crate) fn block(prefix: &[u8], of: Section, number: u32) -> Vec<u8> {
 /// Returns the key prefix of a label name's postings. Zero bytes are escaped as `00 ff`, and `00 01` ends the
 /// name.
 pub(crate) fn label_name(prefix: &[u8], name: &str) -> Vec<u8> {
-    let mut key = section(prefix, Section::Postings);
+    let mut key = section(prefix, KeySection::Postings);
     for byte in name.bytes() {
         key.push(byte);
         if byte == 0 {
@@ -215,33 +215,33 @@ pub(crate) fn label_value(prefix: &[u8], name: &str, value: &str) -> Vec<u8> {
 /// Parses the label name and value from the part of a postings key that follows the section.
 pub(crate) fn parse_label(rest: &[u8]) -> Option<(String, &str)> {
     let mut name = Vec::new();
-    let mut at = 0;
+    let mut offset = 0;
     loop {
-        match (rest.get(at)?, rest.get(at + 1)) {
+        match (rest.get(offset)?, rest.get(offset + 1)) {
             (0, Some(0xff)) => {
                 name.push(0);
-                at += 2;
+                offset += 2;
             }
             (0, Some(1)) => break,
             (0, _) => return None,
             (byte, _) => {
                 name.push(*byte);
-                at += 1;
+                offset += 1;
             }
         }
     }
-    Some((String::from_utf8(name).ok()?, std::str::from_utf8(&rest[at + 2..]).ok()?))
+    Some((String::from_utf8(name).ok()?, std::str::from_utf8(&rest[offset + 2..]).ok()?))
 }
 
 /// Returns the trace index key of a trace.
 pub(crate) fn trace(prefix: &[u8], id: &TraceId) -> Vec<u8> {
-    let mut key = section(prefix, Section::Traces);
+    let mut key = section(prefix, KeySection::Traces);
     key.extend_from_slice(&id.0);
     key
 }
 
 /// Returns the first key after all keys that start with `prefix`.
-pub(crate) fn after(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut key = prefix.to_vec();
     while let Some(last) = key.pop() {
         if last < 0xff {
@@ -255,7 +255,7 @@ pub(crate) fn after(prefix: &[u8]) -> Vec<u8> {
 /// The kind of a row in the `state` column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Row {
+pub(crate) enum StateRowKind {
     /// The shard's epoch, base and next series ID.
     Meta = 1,
     /// Marks a shard that is being replaced by a snapshot. Its existing data is invalid.
@@ -269,7 +269,7 @@ pub(crate) enum Row {
     /// A delete that may still hide data on disk.
     Tombstone = 6,
     /// Hashes of recent writes, for retry detection.
-    Repeats = 7,
+    RetryHashes = 7,
 }
 
 /// Returns the key prefix of all of a shard's state rows.
@@ -278,14 +278,14 @@ pub(crate) fn state(shard: ShardId) -> Vec<u8> {
 }
 
 /// Returns the key prefix of a shard's rows of one kind.
-pub(crate) fn row(shard: ShardId, row: Row) -> Vec<u8> {
+pub(crate) fn row(shard: ShardId, row: StateRowKind) -> Vec<u8> {
     let mut key = state(shard);
     key.push(row as u8);
     key
 }
 
 /// Returns the key of a series' row.
-pub(crate) fn series_row(shard: ShardId, kind: Row, id: u32) -> Vec<u8> {
+pub(crate) fn series_row(shard: ShardId, kind: StateRowKind, id: u32) -> Vec<u8> {
     let mut key = row(shard, kind);
     key.extend_from_slice(&id.to_be_bytes());
     key
@@ -293,14 +293,14 @@ pub(crate) fn series_row(shard: ShardId, kind: Row, id: u32) -> Vec<u8> {
 
 /// Returns the key of the tombstone for a WAL entry.
 pub(crate) fn tombstone_row(shard: ShardId, seq: Seq) -> Vec<u8> {
-    let mut key = row(shard, Row::Tombstone);
+    let mut key = row(shard, StateRowKind::Tombstone);
     key.extend_from_slice(&seq.0.to_be_bytes());
     key
 }
 
 /// Returns the key of a metric family's metadata.
 pub(crate) fn metadata_row(shard: ShardId, tenant: &Tenant, family: &str) -> Vec<u8> {
-    let mut key = row(shard, Row::Metadata);
+    let mut key = row(shard, StateRowKind::Metadata);
     key.extend_from_slice(tenant.as_str().as_bytes());
     key.push(0);
     key.extend_from_slice(family.as_bytes());
@@ -316,14 +316,14 @@ mod tests {
         let times = [i64::MIN, -1_800_000, 0, 1_800_000, i64::MAX];
         let keys: Vec<_> = times.iter().map(|time| window(0, *time)).collect();
         assert!(keys.is_sorted());
-        let of = Generation { class: 3, window_ms: -1_800_000, number: 7 };
-        assert_eq!(parse_generation(&shard(of, ShardId(3))), Some(of));
-        assert_eq!(parse_manifest_entry(&manifest_entry(of, ShardId(3))), Some(ShardId(3)));
-        assert_eq!(parse_manifest_entry(&shard(of, ShardId(3))), None);
+        let generation_id = GenerationId { class: 3, window_ms: -1_800_000, number: 7 };
+        assert_eq!(parse_generation(&shard(generation_id, ShardId(3))), Some(generation_id));
+        assert_eq!(parse_manifest_entry(&manifest_entry(generation_id, ShardId(3))), Some(ShardId(3)));
+        assert_eq!(parse_manifest_entry(&shard(generation_id, ShardId(3))), None);
     }
 
     #[test]
-    fn label_names_do_not_run_into_values() {
+    fn label_name_and_value_encoding_is_unambiguous() {
         let key = |name: &str, value: &str| label_value(b"", name, value)[1..].to_vec();
         for (name, value) in [("a", "b"), ("a\0", "b"), ("", "\0\u{1}"), ("ab", "")] {
             assert_eq!(parse_label(&key(name, value)), Some((name.to_owned(), value)));
@@ -334,8 +334,8 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_prefix_is_behind_all_its_keys() {
-        assert_eq!(after(&[1, 2]), [1, 3]);
-        assert_eq!(after(&[1, 0xff]), [2]);
+    fn prefix_end_sorts_after_all_keys_with_prefix() {
+        assert_eq!(prefix_end(&[1, 2]), [1, 3]);
+        assert_eq!(prefix_end(&[1, 0xff]), [2]);
     }
 }

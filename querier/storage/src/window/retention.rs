@@ -11,26 +11,26 @@ pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i
     if core.locks.is_pinned() {
         return Ok(());
     }
-    let _no_flush = core.locks.flush();
+    let _flush_guard = core.locks.flush();
     for class in core.classes.numbers() {
-        if let Some(keep_ms) = core.classes.keep_ms(class) {
-            drop_before(core, ledger, class, now_ms.saturating_sub(keep_ms))?;
+        if let Some(retention_ms) = core.classes.retention_ms(class) {
+            drop_before(core, ledger, class, now_ms.saturating_sub(retention_ms))?;
         }
     }
     Ok(())
 }
 
 /// Drops the windows of a class that end before `cutoff_ms`. The caller holds the flush lock.
-fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms: i64) -> Result<(), Error> {
+fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i64) -> Result<(), Error> {
     let window_ms = core.config.window_ms;
     let handles = core.handles();
     // Keep a compacted window that is partly within retention, and all that start with or after it.
-    let mut end_ms = kept_from_ms.saturating_sub(window_ms).saturating_add(1);
+    let mut end_ms = cutoff_ms.saturating_sub(window_ms).saturating_add(1);
     for handle in &handles {
         for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
-            let span_ms = |listed: &ManifestEntry| window_ms.saturating_mul(i64::from(listed.windows));
-            let is_inside = |listed: &ManifestEntry| start_ms.saturating_add(span_ms(listed)) > kept_from_ms;
-            if manifest.iter().any(|listed| listed.class == class && is_inside(listed)) {
+            let duration_ms = |entry: &ManifestEntry| window_ms.saturating_mul(i64::from(entry.window_count));
+            let is_retained = |entry: &ManifestEntry| start_ms.saturating_add(duration_ms(entry)) > cutoff_ms;
+            if manifest.iter().any(|entry| entry.class == class && is_retained(entry)) {
                 end_ms = *start_ms;
                 break;
             }
@@ -39,23 +39,23 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms:
     let mut dropped = 0;
     for handle in &handles {
         let mut shard = handle.state.write();
-        let old = shard.manifest.range_mut(..end_ms);
-        let of_shard: usize =
-            old.map(|(_, manifest)| manifest.extract_if(.., |listed| listed.class == class).count()).sum();
-        if of_shard > 0 {
+        let expired = shard.manifest.range_mut(..end_ms);
+        let shard_dropped: usize =
+            expired.map(|(_, manifest)| manifest.extract_if(.., |entry| entry.class == class).count()).sum();
+        if shard_dropped > 0 {
             shard.manifest.retain(|_, manifest| !manifest.is_empty());
-            dropped += of_shard as u64;
+            dropped += shard_dropped as u64;
         }
     }
-    if core.damages.forget_before(class, kept_from_ms) || dropped > 0 {
+    if core.corruptions.remove_expired(class, cutoff_ms) || dropped > 0 {
         // A full disk must not prevent freeing space. If the ledger then lists dropped generations, they are
         // past retention by the time it is read.
         if let Err(error) = ledger.write() {
-            tracing::warn!(%error, "the manifest copy cannot be written before windows are dropped");
+            tracing::warn!(%error, "cannot write the ledger before dropping expired windows");
         }
     }
     if dropped > 0 {
-        core.classes.dropped(class, dropped);
+        core.classes.record_dropped(class, dropped);
         let (from, to) = (keys::window(class, i64::MIN), keys::window(class, end_ms));
         // Delete the manifest entries first, because startup removes an index that has no manifest entries.
         core.rocks.delete_range(keys::DATA, &from, &to)?;

@@ -2,12 +2,12 @@
 
 use std::ops::Deref;
 
-use tricord_rocks::{Pinned, Rocks, Visit};
+use tricord_rocks::{PinnedValue, RocksDb, ScanVisitor};
 
 use crate::error::Error;
 
 /// Receives a key and returns the greater key at which the scan resumes, or `None` to stop.
-pub(crate) type SkipVisit<'v> = &'v mut dyn FnMut(&[u8]) -> Result<Option<Vec<u8>>, Error>;
+pub(crate) type SkipScanVisitor<'v> = &'v mut dyn FnMut(&[u8]) -> Result<Option<Vec<u8>>, Error>;
 
 /// Sorted key-value storage that holds generations. RocksDB is the only implementation; a cold tier would be
 /// another.
@@ -26,16 +26,22 @@ pub(crate) trait GenerationSource: Sync {
     fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'_>>, Error>;
 
     /// Visits the pairs of a range in key order until the visitor returns `false`.
-    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: Visit<'_, Error>) -> Result<(), Error>;
+    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: ScanVisitor<'_, Error>) -> Result<(), Error>;
 
     /// Visits the first key of a range, then seeks to each key that the visitor returns. Lists distinct
     /// prefixes without reading the keys in between.
-    fn skip_scan(&self, family: &str, from: &[u8], to: &[u8], visit: SkipVisit<'_>) -> Result<(), Error>;
+    fn skip_scan(
+        &self,
+        family: &str,
+        from: &[u8],
+        to: &[u8],
+        visit: SkipScanVisitor<'_>,
+    ) -> Result<(), Error>;
 }
 
 /// A value in its source's own buffer, so that a point read copies nothing. There is one variant per source.
 pub(crate) enum StoredValue<'a> {
-    Rocks(Pinned<'a>),
+    Rocks(PinnedValue<'a>),
 }
 
 impl Deref for StoredValue<'_> {
@@ -49,16 +55,22 @@ impl Deref for StoredValue<'_> {
     }
 }
 
-impl GenerationSource for Rocks {
+impl GenerationSource for RocksDb {
     fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'_>>, Error> {
-        Ok(Rocks::get(self, family, key)?.map(StoredValue::Rocks))
+        Ok(RocksDb::get(self, family, key)?.map(StoredValue::Rocks))
     }
 
-    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: Visit<'_, Error>) -> Result<(), Error> {
-        Rocks::scan::<Error>(self, family, from, to, visit)
+    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: ScanVisitor<'_, Error>) -> Result<(), Error> {
+        RocksDb::scan::<Error>(self, family, from, to, visit)
     }
 
-    fn skip_scan(&self, family: &str, from: &[u8], to: &[u8], visit: SkipVisit<'_>) -> Result<(), Error> {
+    fn skip_scan(
+        &self,
+        family: &str,
+        from: &[u8],
+        to: &[u8],
+        visit: SkipScanVisitor<'_>,
+    ) -> Result<(), Error> {
         let mut cursor = self.cursor(family, from, to)?;
         while let Some((key, _)) = cursor.item() {
             let Some(next) = visit(key)? else { return Ok(()) };

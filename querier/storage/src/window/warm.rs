@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::keys::{self, Generation};
+use super::keys::{self, GenerationId};
 use super::manifest::generations_of;
 use crate::shard::handle::ShardHandle;
 use crate::{Error, Store};
 
 /// Maximum uncompressed index bytes to read.
-const WARM_BYTES: usize = 64 << 20;
+const MAX_WARMUP_BYTES: usize = 64 << 20;
 /// Warmup also reads no more than the block cache size divided by this value.
-const WARM_PART: usize = 4;
+const WARMUP_CACHE_DIVISOR: usize = 4;
 /// The number of keys read between cancellation checks.
-const PAIRS: usize = 1024;
+const CANCEL_CHECK_INTERVAL_KEYS: usize = 1024;
 
 impl Store {
     /// Reads indexes into RocksDB's block cache, newest window first, until the size limit is reached or
@@ -22,31 +22,31 @@ impl Store {
     ///
     /// # Errors
     /// A corruption or I/O error. Queries that read the same data report the same error.
-    pub fn warm(&self, go_on: &dyn Fn() -> bool) -> Result<usize, Error> {
-        let most = WARM_BYTES.min(self.core.config.block_cache_bytes / WARM_PART);
-        let mut read = 0;
-        for of in self.generations() {
-            let (from, to) = (keys::generation(of), keys::after(&keys::generation(of)));
+    pub fn warm_cache(&self, should_continue: &dyn Fn() -> bool) -> Result<usize, Error> {
+        let max_bytes = MAX_WARMUP_BYTES.min(self.core.config.block_cache_bytes / WARMUP_CACHE_DIVISOR);
+        let mut bytes_read = 0;
+        for generation in self.generations_newest_first() {
+            let (from, to) = (keys::generation(generation), keys::prefix_end(&keys::generation(generation)));
             let mut pairs = 0;
             self.core.rocks.scan::<Error>(keys::INDEX, &from, &to, &mut |key, value| {
-                read += key.len() + value.len();
+                bytes_read += key.len() + value.len();
                 pairs += 1;
-                Ok(read < most && (pairs % PAIRS != 0 || go_on()))
+                Ok(bytes_read < max_bytes && (pairs % CANCEL_CHECK_INTERVAL_KEYS != 0 || should_continue()))
             })?;
-            if read >= most || !go_on() {
+            if bytes_read >= max_bytes || !should_continue() {
                 break;
             }
         }
-        Ok(read)
+        Ok(bytes_read)
     }
 
     /// Returns the live generations of all shards.
-    fn generations(&self) -> Vec<Generation> {
-        let of =
+    fn generations_newest_first(&self) -> Vec<GenerationId> {
+        let shard_generations =
             |handle: &Arc<ShardHandle>| generations_of(&handle.state.read().manifest).collect::<Vec<_>>();
-        let all: BTreeSet<Generation> = self.core.shards.all().iter().flat_map(of).collect();
-        let mut all: Vec<Generation> = all.into_iter().collect();
-        all.sort_by_key(|of| Reverse(of.window_ms));
+        let all: BTreeSet<GenerationId> = self.core.shards.all().iter().flat_map(shard_generations).collect();
+        let mut all: Vec<GenerationId> = all.into_iter().collect();
+        all.sort_by_key(|generation| Reverse(generation.window_ms));
         all
     }
 }

@@ -8,12 +8,12 @@ use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
     // Fails harmlessly if another test has already installed the provider.
-    let _ = tricord_auth::crypto().install_default();
+    let _ = tricord_auth::crypto_provider().install_default();
     Config::parse(text, Path::new("/nowhere"))
 }
 
-fn active(config: &Config) -> Vec<String> {
-    config.entries.iter().flat_map(|entry| entry.targets(&[]).active).map(String::from).collect()
+fn active_urls(config: &Config) -> Vec<String> {
+    config.sets.iter().flat_map(|entry| entry.resolve_targets(&[]).active).map(String::from).collect()
 }
 
 fn alert(pairs: &[(&str, &str)]) -> Notification {
@@ -21,7 +21,7 @@ fn alert(pairs: &[(&str, &str)]) -> Notification {
     Notification { labels, ..Notification::default() }
 }
 
-const WHOLE: &str = "
+const FULL_CONFIG: &str = "
 global:
   external_labels: {cluster: eu, replica: 1, cost: $$5}
 alerting:
@@ -49,23 +49,24 @@ alerting:
 ";
 
 #[test]
-fn a_file_as_prometheus_has_it() {
-    let config = parse(WHOLE).unwrap();
+fn parses_prometheus_alerting_config() {
+    let config = parse(FULL_CONFIG).unwrap();
     assert_eq!(
-        active(&config),
+        active_urls(&config),
         ["https://a:9093/am/api/v2/alerts", "https://c:9093/am/api/v2/alerts", "http://d/api/v2/alerts"]
     );
-    assert_eq!(config.entries[0].targets(&[]).dropped, ["https://b:9093/am/api/v2/alerts"]);
+    assert_eq!(config.sets[0].resolve_targets(&[]).dropped, ["https://b:9093/am/api/v2/alerts"]);
     assert_eq!(config.external_labels()["cost"], "$5");
 
-    let sent = config.outgoing(alert(&[("alertname", "Down"), ("cluster", "us"), ("empty", "")])).unwrap();
+    let sent =
+        config.prepare_alert(alert(&[("alertname", "Down"), ("cluster", "us"), ("empty", "")])).unwrap();
     assert_eq!(sent, alert(&[("alertname", "Down"), ("cluster", "us"), ("cost", "$5")]));
-    assert!(config.outgoing(alert(&[("alertname", "Down"), ("severity", "debug")])).is_none());
+    assert!(config.prepare_alert(alert(&[("alertname", "Down"), ("severity", "debug")])).is_none());
 
-    let notices = [alert(&[("severity", "critical")]), alert(&[("severity", "warning")])].map(Arc::new);
-    assert_eq!(config.entries[0].relabelled(&notices), notices);
+    let notifications = [alert(&[("severity", "critical")]), alert(&[("severity", "warning")])].map(Arc::new);
+    assert_eq!(config.sets[0].relabel_alerts(&notifications), notifications);
     let changed = alert(&[("route", "pager"), ("severity", "critical")]);
-    assert_eq!(config.entries[1].relabelled(&notices), [Arc::new(changed)]);
+    assert_eq!(config.sets[1].relabel_alerts(&notifications), [Arc::new(changed)]);
 }
 
 #[test]
@@ -82,10 +83,11 @@ fn labels_and_relabeling_cannot_change_the_tenant_label() {
     ] {
         let config = parse(&text).unwrap();
         for (tenant, expected) in [(Tenant::DEFAULT, None), ("shop", Some("shop"))] {
-            for own_value in ["", "bank"] {
-                let mut notice = alert(&[("alertname", "Down"), ("tricord_tenant", own_value)]);
-                notice.tenant = Tenant::new(tenant).unwrap();
-                let sent = config.entries[0].relabelled(&[Arc::new(config.outgoing(notice).unwrap())]);
+            for alert_value in ["", "bank"] {
+                let mut notification = alert(&[("alertname", "Down"), ("tricord_tenant", alert_value)]);
+                notification.tenant = Tenant::new(tenant).unwrap();
+                let sent =
+                    config.sets[0].relabel_alerts(&[Arc::new(config.prepare_alert(notification).unwrap())]);
                 assert_eq!(sent[0].labels.get("tricord_tenant").map(String::as_str), expected, "{text}");
             }
         }
@@ -96,48 +98,49 @@ fn labels_and_relabeling_cannot_change_the_tenant_label() {
 fn relabeling_sees_the_real_tenant_and_a_conflicting_value_is_exported() {
     let keep = "{source_labels: [tricord_tenant], regex: shop, action: keep}";
     let config = parse(&format!("alerting: {{alert_relabel_configs: [{keep}]}}")).unwrap();
-    assert!(config.outgoing(alert(&[("alertname", "Down"), ("tricord_tenant", "shop")])).is_none());
-    let notice =
+    assert!(config.prepare_alert(alert(&[("alertname", "Down"), ("tricord_tenant", "shop")])).is_none());
+    let notification =
         Notification { tenant: Tenant::new("shop").unwrap(), ..alert(&[("tricord_tenant", "bank")]) };
     let expected = alert(&[("tricord_tenant", "shop"), ("exported_tricord_tenant", "bank")]);
-    assert_eq!(config.outgoing(notice).unwrap().labels, expected.labels);
+    assert_eq!(config.prepare_alert(notification).unwrap().labels, expected.labels);
 }
 
 #[test]
-fn an_alert_without_labels_is_none() {
+fn drops_alert_without_labels() {
     let config = parse("alerting: {alert_relabel_configs: [{regex: '.*', action: labeldrop}]}").unwrap();
-    assert!(config.outgoing(alert(&[("alertname", "Down")])).is_none());
+    assert!(config.prepare_alert(alert(&[("alertname", "Down")])).is_none());
 }
 
 #[test]
-fn addresses_may_have_a_prefix_and_a_password() {
+fn urls_accept_path_prefix_and_credentials() {
     assert!(parse("\n").is_err());
     let mut config = parse("alerting: {}").unwrap();
     config.add_url("http://a:9093").unwrap();
     config.add_url("https://ann:p%40ss@b/prefix/").unwrap();
     config.add_url("http://[::1]:9093").unwrap();
     assert_eq!(
-        active(&config),
+        active_urls(&config),
         ["http://a:9093/api/v2/alerts", "https://b/prefix/api/v2/alerts", "http://[::1]:9093/api/v2/alerts"]
     );
-    let Some(Login::Basic { password: Text::Here(password), .. }) = &config.entries[1].http.login else {
+    let Some(HttpAuth::Basic { password: InlineOrFile::Inline(password), .. }) = &config.sets[1].http.auth
+    else {
         panic!("no password: {config:?}");
     };
     assert_eq!(password.0, "p@ss");
     assert!(!format!("{config:?}").contains("p@ss"));
-    for wrong in ["a:9093", "127.0.0.1:9093", "ftp://a", "http://ann:secret@a?x=1", "ann:secret@a:9093"] {
-        let error = config.add_url(wrong).unwrap_err().to_string();
+    for invalid in ["a:9093", "127.0.0.1:9093", "ftp://a", "http://ann:secret@a?x=1", "ann:secret@a:9093"] {
+        let error = config.add_url(invalid).unwrap_err().to_string();
         assert!(
             error.contains("write it as http://HOST:9093") && !error.contains("secret"),
-            "{wrong}: {error}"
+            "{invalid}: {error}"
         );
     }
 }
 
 #[test]
-fn passwords_and_certificates_must_be_there() {
+fn rejects_missing_password_file_and_invalid_ca() {
     let dir = tempfile::tempdir().unwrap();
-    let _ = tricord_auth::crypto().install_default();
+    let _ = tricord_auth::crypto_provider().install_default();
     let text = "alerting: {alertmanagers: [{basic_auth: {username: ann, password_file: pass}}]}";
     let error = Config::parse(text, dir.path()).unwrap_err().to_string();
     assert!(error.contains("alertmanagers[0]: cannot read ") && error.contains("/pass: "), "{error}");
@@ -149,8 +152,8 @@ fn passwords_and_certificates_must_be_there() {
 }
 
 #[test]
-fn what_is_not_supported_is_named() {
-    for (entry, why) in [
+fn errors_name_the_unsupported_setting() {
+    for (entry, expected) in [
         ("kubernetes_sd_configs: []", "unknown field `kubernetes_sd_configs`"),
         ("oauth2: {}", "unknown field `oauth2`"),
         ("tls_config: {server_name: a}", "unknown field `server_name`"),
@@ -159,20 +162,20 @@ fn what_is_not_supported_is_named() {
         ("dns_sd_configs: [{names: [a]}]", "type SRV is not supported"),
         ("file_sd_configs: [{files: ['*/am.yml']}]", "*/am.yml is not supported"),
         ("static_configs: [{targets: ['http://a:9093']}]", "\"http://a:9093\" is not HOST:PORT"),
-        ("scheme: ftp, static_configs: [{targets: [a]}]", "neither http nor https"),
+        ("scheme: ftp, static_configs: [{targets: [a]}]", "expected http or https"),
         ("basic_auth: {username: a}, bearer_token: b", "only one of"),
-        ("basic_auth: {password: a, password_file: b}", "password and password_file exclude each other"),
+        ("basic_auth: {password: a, password_file: b}", "password and password_file are mutually exclusive"),
         ("alert_relabel_configs: [{action: hashmod, target_label: a}]", "needs a modulus"),
     ] {
         let error = parse(&format!("alerting: {{alertmanagers: [{{{entry}}}]}}")).unwrap_err().to_string();
-        assert!(error.contains(why), "{entry}: {error}");
+        assert!(error.contains(expected), "{entry}: {error}");
     }
     let error = parse("scrape_configs: []").unwrap_err().to_string();
     assert!(error.contains("unknown field `scrape_configs`"), "{error}");
 }
 
 #[test]
-fn errors_keep_secrets() {
+fn errors_do_not_leak_secrets() {
     for entry in ["basic_auth: 'ann:secret'", "static_configs: [{targets: ['ann:secret@a/b']}]"] {
         let error = parse(&format!("alerting: {{alertmanagers: [{{{entry}}}]}}")).unwrap_err().to_string();
         assert!(!error.contains("secret"), "{entry}: {error}");

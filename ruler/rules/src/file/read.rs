@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::METRIC_NAME;
-use tricord_yaml::{Document, Fields, Node, Place, Reader};
+use tricord_yaml::{FieldReader, MapFields, SourcePosition, YamlDocument, YamlNode};
 
-use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes};
-use crate::expression::{Expression, Language};
-use crate::text::Text;
+use super::{AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes};
+use crate::expression::{QueryLanguage, RuleExpression};
+use crate::text::AlertTemplate;
 
 /// Options for parsing a rule file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,27 +37,30 @@ const AMBIGUOUS_LANGUAGE: &str = "the expression names no metric and is valid in
     set `language: logql` or `language: promql` on the rule or its group";
 
 /// A string map that also records the source position of each value.
-type Pairs = BTreeMap<String, (String, Place)>;
+type PositionedMap = BTreeMap<String, (String, SourcePosition)>;
 
 impl RuleFile {
     /// Parses a Prometheus rule file or `PrometheusRule` resources. An empty file has no groups.
     ///
     /// # Errors
     /// Returns all errors found in the file.
-    pub fn read(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
-        let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
-        let mut file = File::new(options);
-        let root = root.unwrap_or_else(Node::empty);
+    pub fn parse(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
+        let YamlDocument { root, has_more_documents: more } =
+            tricord_yaml::parse_first_document(text).map_err(|error| vec![error.into()])?;
+        let mut parser = RuleFileParser::new(options);
+        let root = root.unwrap_or_else(YamlNode::empty);
         let has_resources = kubernetes::is_resource(&root);
         let mut groups = if has_resources {
-            file.resource_groups(&tricord_yaml::read_all(text).map_err(|error| vec![error.into()])?)
+            parser.parse_resource_groups(
+                &tricord_yaml::parse_documents(text).map_err(|error| vec![error.into()])?,
+            )
         } else {
-            let fields = file.yaml(|reader| reader.fields(&root, "a file of rules", &["groups"]));
-            let nodes = file.yaml(|reader| reader.list(&fields, "groups"));
-            file.groups(nodes, &GROUP_FIELDS)
+            let fields = parser.with_reader(|reader| reader.fields(&root, "a rule file", &["groups"]));
+            let nodes = parser.with_reader(|reader| reader.list(&fields, "groups"));
+            parser.parse_groups(nodes, &GROUP_FIELDS)
         };
-        file.resolve_ambiguous_rules(&mut groups, has_resources);
-        file.finish(Self { groups, has_more_documents: more && !has_resources })
+        parser.resolve_ambiguous_rules(&mut groups, has_resources);
+        parser.finish(Self { groups, has_more_documents: more && !has_resources })
     }
 }
 
@@ -66,56 +69,62 @@ impl RuleGroup {
     ///
     /// # Errors
     /// Returns all errors found in the group.
-    pub fn read(text: &str) -> Result<Self, Vec<RuleError>> {
-        Self::read_with(text, None)
+    pub fn parse(text: &str) -> Result<Self, Vec<RuleError>> {
+        Self::parse_inner(text, None)
     }
 
     /// Like [`RuleGroup::parse`], but `language` is the default for a group that does not set one.
     ///
     /// # Errors
     /// Returns all errors found in the group.
-    pub fn read_in(text: &str, language: Language) -> Result<Self, Vec<RuleError>> {
-        Self::read_with(text, Some(language))
+    pub fn parse_with_language(text: &str, language: QueryLanguage) -> Result<Self, Vec<RuleError>> {
+        Self::parse_inner(text, Some(language))
     }
 
-    fn read_with(text: &str, language: Option<Language>) -> Result<Self, Vec<RuleError>> {
-        let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
-        let mut file = File { language, ..File::new(ReadOptions::default()) };
+    fn parse_inner(text: &str, language: Option<QueryLanguage>) -> Result<Self, Vec<RuleError>> {
+        let YamlDocument { root, has_more_documents: more } =
+            tricord_yaml::parse_first_document(text).map_err(|error| vec![error.into()])?;
+        let mut parser =
+            RuleFileParser { default_language: language, ..RuleFileParser::new(ReadOptions::default()) };
         if more {
-            file.refuse(Place::START, "something follows the group: give one group alone");
+            parser.reject(
+                SourcePosition::START,
+                "unexpected second YAML document; expected exactly one rule group",
+            );
         }
-        let group = file.group(&root.unwrap_or_else(Node::empty), &GROUP_FIELDS);
-        file.finish(group)
+        let group = parser.parse_group(&root.unwrap_or_else(YamlNode::empty), &GROUP_FIELDS);
+        parser.finish(group)
     }
 }
 
 /// The parser state for one file or group.
-struct File {
-    reader: Reader,
+struct RuleFileParser {
+    reader: FieldReader,
     /// The language of groups that do not set one.
-    language: Option<Language>,
+    default_language: Option<QueryLanguage>,
     errors: Vec<RuleError>,
     /// One error per ambiguous rule, reported unless the other rules determine the language.
     ambiguities: Vec<RuleError>,
 }
 
-impl File {
+impl RuleFileParser {
     fn new(options: ReadOptions) -> Self {
-        let reader = Reader { ignore_unknown_fields: options.ignore_unknown_fields, ..Reader::default() };
-        Self { reader, language: None, errors: Vec::new(), ambiguities: Vec::new() }
+        let reader =
+            FieldReader { ignore_unknown_fields: options.ignore_unknown_fields, ..FieldReader::default() };
+        Self { reader, default_language: None, errors: Vec::new(), ambiguities: Vec::new() }
     }
 
-    fn finish<T>(self, read: T) -> Result<T, Vec<RuleError>> {
-        if self.errors.is_empty() { Ok(read) } else { Err(self.errors) }
+    fn finish<T>(self, value: T) -> Result<T, Vec<RuleError>> {
+        if self.errors.is_empty() { Ok(value) } else { Err(self.errors) }
     }
 
-    fn refuse(&mut self, place: Place, message: impl Into<String>) {
-        self.errors.push(RuleError::new(place, message));
+    fn reject(&mut self, position: SourcePosition, message: impl Into<String>) {
+        self.errors.push(RuleError::new(position, message));
     }
 
     /// Calls `read` with the YAML reader and then collects the reader's errors, so that all errors stay in
     /// the order in which they were found.
-    fn yaml<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) -> T {
+    fn with_reader<T>(&mut self, read: impl FnOnce(&mut FieldReader) -> T) -> T {
         let value = read(&mut self.reader);
         self.errors.extend(self.reader.errors.drain(..).map(RuleError::from));
         value
@@ -131,10 +140,10 @@ impl File {
             return;
         }
         let rules = groups.iter().filter(|group| group.language.is_none()).flat_map(|group| &group.rules);
-        let expressions: Vec<&Expression> =
+        let expressions: Vec<&RuleExpression> =
             rules.filter(|rule| rule.language.is_none()).map(|rule| &rule.expression).collect();
         let has_promql = expressions.iter().any(|expression| expression.names_metric());
-        let has_logql = expressions.iter().any(|expression| expression.language() == Language::LogQl);
+        let has_logql = expressions.iter().any(|expression| expression.language() == QueryLanguage::LogQl);
         match (has_promql, has_logql) {
             (true, false) => {}
             (false, false) if has_resources => {}
@@ -144,18 +153,18 @@ impl File {
     }
 
     /// Reads the groups of all `PrometheusRule` resources in `documents`.
-    fn resource_groups(&mut self, documents: &[Node]) -> Vec<RuleGroup> {
+    fn parse_resource_groups(&mut self, documents: &[YamlNode]) -> Vec<RuleGroup> {
         // The resource definition allows this Thanos field, and Prometheus ignores it.
-        let known = [GROUP_FIELDS.as_slice(), ["partial_response_strategy"].as_slice()].concat();
+        let known_fields = [GROUP_FIELDS.as_slice(), ["partial_response_strategy"].as_slice()].concat();
         let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
-        for resource in self.yaml(|reader| kubernetes::rule_resources(reader, documents)) {
-            for mut group in self.groups(resource.groups, &known) {
+        for resource in self.with_reader(|reader| kubernetes::rule_resources(reader, documents)) {
+            for mut group in self.parse_groups(resource.groups, &known_fields) {
                 // Kubernetes requires unique group names per resource, but the ruler per file.
                 if names.contains(&group.name) {
                     group.name = format!("{}/{}", resource.id, group.name);
                 }
                 if !names.insert(group.name.clone()) {
-                    self.refuse(resource.place, format!("duplicate group name {:?}", group.name));
+                    self.reject(resource.position, format!("duplicate group name {:?}", group.name));
                 }
                 groups.push(group);
             }
@@ -163,59 +172,59 @@ impl File {
         groups
     }
 
-    fn groups(&mut self, nodes: &[Node], known_fields: &[&str]) -> Vec<RuleGroup> {
+    fn parse_groups(&mut self, nodes: &[YamlNode], known_fields: &[&str]) -> Vec<RuleGroup> {
         let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
         for node in nodes {
-            let group = self.group(node, known_fields);
+            let group = self.parse_group(node, known_fields);
             if !group.name.is_empty() && !names.insert(group.name.clone()) {
-                self.refuse(node.place, format!("the name {:?} stands twice among the groups", group.name));
+                self.reject(node.position, format!("duplicate group name {:?}", group.name));
             }
             groups.push(group);
         }
         groups
     }
 
-    fn group(&mut self, node: &Node, known_fields: &[&str]) -> RuleGroup {
-        let fields = self.yaml(|reader| reader.fields(node, "a group", known_fields));
-        let name = self.yaml(|reader| reader.text(&fields, "name")).unwrap_or_default();
+    fn parse_group(&mut self, node: &YamlNode, known_fields: &[&str]) -> RuleGroup {
+        let fields = self.with_reader(|reader| reader.fields(node, "a group", known_fields));
+        let name = self.with_reader(|reader| reader.string(&fields, "name")).unwrap_or_default();
         if name.is_empty() {
-            self.refuse(node.place, "the group needs a name");
+            self.reject(node.position, "group name must not be empty");
         }
-        let interval_ms = self.yaml(|reader| reader.duration_ms(&fields, "interval"));
-        let limit = self.yaml(|reader| reader.integer(&fields, "limit")).unwrap_or_default();
-        let language = self.language(&fields).or(self.language);
-        let labels = self.yaml(|reader| reader.map(&fields, "labels"));
+        let interval_ms = self.with_reader(|reader| reader.duration_ms(&fields, "interval"));
+        let limit = self.with_reader(|reader| reader.integer(&fields, "limit")).unwrap_or_default();
+        let language = self.parse_language(&fields).or(self.default_language);
+        let labels = self.with_reader(|reader| reader.string_map(&fields, "labels"));
         let mut group = RuleGroup {
             interval_ms: interval_ms.filter(|ms| *ms > 0),
-            query_offset_ms: self.query_offset_ms(&fields),
+            query_offset_ms: self.parse_query_offset_ms(&fields),
             limit: u64::try_from(limit).unwrap_or_default(),
-            source_tenants: self.yaml(|reader| reader.texts(&fields, "source_tenants")),
+            source_tenants: self.with_reader(|reader| reader.string_list(&fields, "source_tenants")),
             align_to_interval: self
-                .yaml(|reader| reader.boolean(&fields, "align_evaluation_time_on_interval"))
+                .with_reader(|reader| reader.boolean(&fields, "align_evaluation_time_on_interval"))
                 .unwrap_or_default(),
             language,
-            labels: texts(&labels),
+            labels: without_positions(&labels),
             rules: Vec::new(),
             name,
         };
-        for (name, (_, place)) in &labels {
-            if let Some(message) = wrong_label(name) {
+        for (name, (_, position)) in &labels {
+            if let Some(message) = label_name_error(name) {
                 let name = Some(group.name.clone());
-                self.errors.push(RuleError { group: name, ..RuleError::new(*place, message) });
+                self.errors.push(RuleError { group: name, ..RuleError::new(*position, message) });
             }
         }
-        for (at, node) in self.yaml(|reader| reader.list(&fields, "rules")).iter().enumerate() {
-            let known = self.errors.len();
-            let (name, rule) = self.rule(node, &group);
-            for error in &mut self.errors[known..] {
+        for (index, node) in self.with_reader(|reader| reader.list(&fields, "rules")).iter().enumerate() {
+            let error_count = self.errors.len();
+            let (name, rule) = self.parse_rule(node, &group);
+            for error in &mut self.errors[error_count..] {
                 error.group = Some(group.name.clone());
-                error.rule = Some((at + 1, name.clone()));
+                error.rule = Some((index + 1, name.clone()));
             }
             if language.is_none() && rule.as_ref().is_some_and(Rule::is_ambiguous) {
                 self.ambiguities.push(RuleError {
                     group: Some(group.name.clone()),
-                    rule: Some((at + 1, name)),
-                    ..RuleError::new(node.place, AMBIGUOUS_LANGUAGE)
+                    rule: Some((index + 1, name)),
+                    ..RuleError::new(node.position, AMBIGUOUS_LANGUAGE)
                 });
             }
             group.rules.extend(rule);
@@ -224,96 +233,95 @@ impl File {
     }
 
     /// `evaluation_delay` is the former name of `query_offset`.
-    fn query_offset_ms(&mut self, fields: &Fields<'_>) -> Option<i64> {
-        let offset = self.yaml(|reader| reader.duration_ms(fields, "query_offset"));
-        let delay = self.yaml(|reader| reader.duration_ms(fields, "evaluation_delay"));
+    fn parse_query_offset_ms(&mut self, fields: &MapFields<'_>) -> Option<i64> {
+        let offset = self.with_reader(|reader| reader.duration_ms(fields, "query_offset"));
+        let delay = self.with_reader(|reader| reader.duration_ms(fields, "evaluation_delay"));
         if let (Some(offset), Some(delay)) = (offset, delay)
             && offset != delay
         {
-            let place = fields.place_of("evaluation_delay");
-            self.refuse(
-                place,
-                "evaluation_delay is the former name of query_offset, and they differ: remove it",
+            let position = fields.position_of("evaluation_delay");
+            self.reject(
+                position,
+                "evaluation_delay conflicts with query_offset, which replaces it; remove evaluation_delay",
             );
         }
         offset.or(delay)
     }
 
-    fn language(&mut self, fields: &Fields<'_>) -> Option<Language> {
-        let name = self.yaml(|reader| reader.text(fields, "language"))?;
-        let language = Language::named(&name);
+    fn parse_language(&mut self, fields: &MapFields<'_>) -> Option<QueryLanguage> {
+        let name = self.with_reader(|reader| reader.string(fields, "language"))?;
+        let language = QueryLanguage::from_name(&name);
         if language.is_none() {
-            let place = fields.place_of("language");
-            self.refuse(place, format!("{name:?} is no language of rules: write promql, logql or traceql"));
+            let position = fields.position_of("language");
+            self.reject(position, format!("unknown language {name:?}; use promql, logql or traceql"));
         }
         language
     }
 
     /// Parses a rule. Returns its name, for error messages, and the rule if it is valid.
-    fn rule(&mut self, node: &Node, group: &RuleGroup) -> (String, Option<Rule>) {
-        let known = self.errors.len();
-        let fields = self.yaml(|reader| reader.fields(node, "a rule", &RULE_FIELDS));
-        let record = self.yaml(|reader| reader.text(&fields, "record")).unwrap_or_default();
-        let alert = self.yaml(|reader| reader.text(&fields, "alert")).unwrap_or_default();
+    fn parse_rule(&mut self, node: &YamlNode, group: &RuleGroup) -> (String, Option<Rule>) {
+        let error_count = self.errors.len();
+        let fields = self.with_reader(|reader| reader.fields(node, "a rule", &RULE_FIELDS));
+        let record = self.with_reader(|reader| reader.string(&fields, "record")).unwrap_or_default();
+        let alert = self.with_reader(|reader| reader.string(&fields, "alert")).unwrap_or_default();
         let is_recording = alert.is_empty();
         let name = if is_recording { record.clone() } else { alert };
-        let (at_record, at_alert) = (fields.place_of("record"), fields.place_of("alert"));
+        let (record_position, alert_position) = (fields.position_of("record"), fields.position_of("alert"));
         if !record.is_empty() && !is_recording {
-            let error = RuleError::new(at_record, "a rule has either record or alert, not both");
-            self.errors.push(RuleError { other_place: Some(at_alert), ..error });
+            let error = RuleError::new(record_position, "a rule must set either record or alert, not both");
+            self.errors.push(RuleError { related_position: Some(alert_position), ..error });
         }
         if name.is_empty() {
-            self.refuse(
-                node.place,
-                "a rule needs the name of a metric in record, or that of an alert in alert",
+            self.reject(
+                node.position,
+                "a rule must set either record (a metric name) or alert (an alert name)",
             );
         }
-        let language = self.language(&fields);
-        let expression = self.expression(&fields, language.or(group.language));
-        let for_ms = self.yaml(|reader| reader.duration_ms(&fields, "for")).unwrap_or_default();
+        let language = self.parse_language(&fields);
+        let expression = self.parse_expression(&fields, language.or(group.language));
+        let for_ms = self.with_reader(|reader| reader.duration_ms(&fields, "for")).unwrap_or_default();
         let keep_firing_for_ms =
-            self.yaml(|reader| reader.duration_ms(&fields, "keep_firing_for")).unwrap_or_default();
-        let own_labels = self.yaml(|reader| reader.map(&fields, "labels"));
-        let annotations = self.yaml(|reader| reader.map(&fields, "annotations"));
+            self.with_reader(|reader| reader.duration_ms(&fields, "keep_firing_for")).unwrap_or_default();
+        let rule_labels = self.with_reader(|reader| reader.string_map(&fields, "labels"));
+        let annotations = self.with_reader(|reader| reader.string_map(&fields, "annotations"));
         if !record.is_empty() {
-            let given = [
+            let alerting_fields = [
                 ("annotations", !annotations.is_empty()),
                 ("for", for_ms != 0),
                 ("keep_firing_for", keep_firing_for_ms != 0),
             ];
-            for (field, _) in given.iter().filter(|(_, is_given)| *is_given) {
-                self.refuse(at_record, format!("a recording rule has no {field}"));
+            for (field, _) in alerting_fields.iter().filter(|(_, is_set)| *is_set) {
+                self.reject(record_position, format!("{field} is not allowed in a recording rule"));
             }
             if record.contains(['{', '}']) {
-                let message =
-                    format!("a name of a metric has no braces: should {record} be a part of the expression?");
-                self.refuse(at_record, message);
+                let message = format!("metric name {record} must not contain braces; put selectors in expr");
+                self.reject(record_position, message);
             }
         }
-        for (name, (_, place)) in &own_labels {
-            if let Some(message) = wrong_label(name) {
-                self.refuse(*place, message);
+        for (name, (_, position)) in &rule_labels {
+            if let Some(message) = label_name_error(name) {
+                self.reject(*position, message);
             }
         }
-        if let Some((_, place)) = annotations.get("") {
-            self.refuse(*place, "an annotation needs a name");
+        if let Some((_, position)) = annotations.get("") {
+            self.reject(*position, "annotation name must not be empty");
         }
         let mut labels = group.labels.clone();
-        labels.extend(texts(&own_labels));
+        labels.extend(without_positions(&rule_labels));
         let kind = match is_recording {
             true => RuleKind::Recording,
-            false => RuleKind::Alerting(Alerting {
+            false => RuleKind::Alerting(AlertingRule {
                 for_ms,
                 keep_firing_for_ms,
-                label_texts: self.templates(&name, "label", &labels, &own_labels, node.place),
-                annotation_texts: self.templates(
+                label_templates: self.parse_templates(&name, "label", &labels, &rule_labels, node.position),
+                annotation_templates: self.parse_templates(
                     &name,
                     "annotation",
-                    &texts(&annotations),
+                    &without_positions(&annotations),
                     &annotations,
-                    node.place,
+                    node.position,
                 ),
-                annotations: texts(&annotations),
+                annotations: without_positions(&annotations),
             }),
         };
         let rule = expression.map(|expression| Rule {
@@ -321,55 +329,61 @@ impl File {
             expression,
             language,
             labels,
-            own_labels: texts(&own_labels),
+            rule_labels: without_positions(&rule_labels),
             kind,
         });
-        (name, rule.filter(|_| self.errors.len() == known))
+        (name, rule.filter(|_| self.errors.len() == error_count))
     }
 
-    fn expression(&mut self, fields: &Fields<'_>, language: Option<Language>) -> Option<Expression> {
-        let place = fields.place_of("expr");
-        let text = self.yaml(|reader| reader.text(fields, "expr")).unwrap_or_default();
+    fn parse_expression(
+        &mut self,
+        fields: &MapFields<'_>,
+        language: Option<QueryLanguage>,
+    ) -> Option<RuleExpression> {
+        let position = fields.position_of("expr");
+        let text = self.with_reader(|reader| reader.string(fields, "expr")).unwrap_or_default();
         if text.is_empty() {
-            self.refuse(place, "a rule needs an expression in expr");
+            self.reject(position, "the rule has no expression; set expr");
             return None;
         }
-        let read = Expression::read(&text, language);
-        read.map_err(|error| self.refuse(place, format!("the expression cannot be read: {error}"))).ok()
+        let parsed = RuleExpression::parse(&text, language);
+        parsed.map_err(|error| self.reject(position, format!("invalid expression: {error}"))).ok()
     }
 
     /// Parses label or annotation templates. A template that is not in `positions`, such as a group label,
     /// reports its error at `fallback_position`.
-    fn templates(
+    fn parse_templates(
         &mut self,
-        rule: &str,
-        what: &str,
-        all: &BTreeMap<String, String>,
-        places: &Pairs,
-        otherwise: Place,
-    ) -> Vec<(String, Text)> {
-        let mut read = Vec::new();
-        for (name, text) in all {
-            match Text::read(rule, text) {
-                Ok(text) => read.push((name.clone(), text)),
+        rule_name: &str,
+        field_kind: &str,
+        sources: &BTreeMap<String, String>,
+        positions: &PositionedMap,
+        fallback_position: SourcePosition,
+    ) -> Vec<(String, AlertTemplate)> {
+        let mut templates = Vec::new();
+        for (name, text) in sources {
+            match AlertTemplate::parse(rule_name, text) {
+                Ok(text) => templates.push((name.clone(), text)),
                 Err(error) => {
-                    let place = places.get(name).map_or(otherwise, |(_, place)| *place);
-                    self.refuse(place, format!("{what} {name:?}: {error}"));
+                    let position = positions.get(name).map_or(fallback_position, |(_, position)| *position);
+                    self.reject(position, format!("{field_kind} {name:?}: {error}"));
                 }
             }
         }
-        read
+        templates
     }
 }
 
-fn texts(pairs: &Pairs) -> BTreeMap<String, String> {
+fn without_positions(pairs: &PositionedMap) -> BTreeMap<String, String> {
     pairs.iter().map(|(name, (text, _))| (name.clone(), text.clone())).collect()
 }
 
-fn wrong_label(name: &str) -> Option<String> {
+fn label_name_error(name: &str) -> Option<String> {
     match name {
-        "" => Some("a label needs a name".to_owned()),
-        METRIC_NAME => Some(format!("{METRIC_NAME} is no label for a rule: its name gives it")),
+        "" => Some("label name must not be empty".to_owned()),
+        METRIC_NAME => {
+            Some(format!("a rule cannot set the label {METRIC_NAME}, which is determined by record or alert"))
+        }
         _ => None,
     }
 }

@@ -4,27 +4,27 @@ use super::*;
 
 #[track_caller]
 fn errors(text: &str) -> Vec<String> {
-    RuleFile::read(text, ReadOptions::default()).unwrap_err().iter().map(ToString::to_string).collect()
+    RuleFile::parse(text, ReadOptions::default()).unwrap_err().iter().map(ToString::to_string).collect()
 }
 
 /// Asserts that `rule` has exactly one error, which is at `position` and contains `message`.
 #[track_caller]
-fn check(rule: &str, place: &str, words: &str) {
-    let found = errors(&format!("groups:\n  - name: g\n    rules:\n      - {rule}\n"));
-    assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].starts_with(&format!("{place}: group \"g\", rule 1, ")), "{found:?}");
-    assert!(found[0].contains(words), "{found:?}");
+fn check(rule: &str, position: &str, message: &str) {
+    let messages = errors(&format!("groups:\n  - name: g\n    rules:\n      - {rule}\n"));
+    assert_eq!(messages.len(), 1, "{messages:?}");
+    assert!(messages[0].starts_with(&format!("{position}: group \"g\", rule 1, ")), "{messages:?}");
+    assert!(messages[0].contains(message), "{messages:?}");
 }
 
 #[test]
-fn every_error_of_a_rule_has_its_place() {
+fn rule_errors_report_their_position() {
     check("{record: a, alert: b, expr: up}", "4:18: 4:28", "not both");
     check("expr: up", "4:9", "record");
     check("record: a", "4:9", "expr");
     check("{record: a, expr: rate(up)}", "4:27", "1:6: parse error: expected type range vector");
-    check("{record: a, expr: up, for: 1m}", "4:18", "no for");
-    check("{record: a, expr: up, keep_firing_for: 1m}", "4:18", "no keep_firing_for");
-    check("{record: a, expr: up, annotations: {b: c}}", "4:18", "no annotations");
+    check("{record: a, expr: up, for: 1m}", "4:18", "for is not allowed");
+    check("{record: a, expr: up, keep_firing_for: 1m}", "4:18", "keep_firing_for is not allowed");
+    check("{record: a, expr: up, annotations: {b: c}}", "4:18", "annotations is not allowed");
     check("{record: 'a{b=\"c\"}', expr: up}", "4:18", "braces");
     check("{record: a, expr: up, labels: {__name__: c}}", "4:50", "__name__");
     check("{record: a, expr: up, labels: {'': c}}", "4:44", "name");
@@ -36,35 +36,35 @@ fn every_error_of_a_rule_has_its_place() {
 }
 
 #[test]
-fn templates_are_read_with_the_file() {
+fn templates_are_validated_at_parse_time() {
     check("{alert: a, expr: up, labels: {b: '{{ $labels.c '}}", "4:42", "label \"b\"");
     check("{alert: a, expr: up, annotations: {b: '{{ $label.c }}'}}", "4:47", "annotation \"b\"");
     // The labels of recording rules are not templates.
     let text = "groups: [{name: g, rules: [{record: a, expr: up, labels: {b: '{{ $x'}}]}]";
-    assert!(RuleFile::read(text, ReadOptions::default()).is_ok());
+    assert!(RuleFile::parse(text, ReadOptions::default()).is_ok());
 }
 
 #[test]
-fn all_errors_of_a_file_are_found() {
-    let found = errors(
+fn reports_all_errors_in_a_file() {
+    let messages = errors(
         "groups:\n- {name: a, limit: x}\n- {name: a}\n- {name: '', labels: {__name__: b}}\n- {rules: [{}]}\ngroup: 1\n",
     );
-    let places: Vec<_> = found.iter().map(|error| error.split(": ").next().unwrap()).collect();
-    assert_eq!(places, ["6:1", "2:20", "3:3", "4:3", "4:33", "5:3", "5:12", "5:12"], "{found:#?}");
-    assert!(found[2].contains("twice"), "{found:?}");
+    let positions: Vec<_> = messages.iter().map(|error| error.split(": ").next().unwrap()).collect();
+    assert_eq!(positions, ["6:1", "2:20", "3:3", "4:3", "4:33", "5:3", "5:12", "5:12"], "{messages:#?}");
+    assert!(messages[2].contains("duplicate group name"), "{messages:?}");
 }
 
 #[test]
-fn a_file_may_be_empty_and_unknown_fields_may_be_passed_over() {
-    assert_eq!(RuleFile::read("", ReadOptions::default()), Ok(RuleFile::default()));
-    assert_eq!(RuleFile::read("groups:\n", ReadOptions::default()), Ok(RuleFile::default()));
+fn accepts_empty_file_and_can_ignore_unknown_fields() {
+    assert_eq!(RuleFile::parse("", ReadOptions::default()), Ok(RuleFile::default()));
+    assert_eq!(RuleFile::parse("groups:\n", ReadOptions::default()), Ok(RuleFile::default()));
     let text = "groups: [{name: a, owner: me, rules: [{record: b, expr: up, ticket: 1}]}]\n---\n{}";
-    let file = RuleFile::read(text, ReadOptions { ignore_unknown_fields: true }).unwrap();
+    let file = RuleFile::parse(text, ReadOptions { ignore_unknown_fields: true }).unwrap();
     assert!(file.has_more_documents && file.groups[0].rules.len() == 1);
-    assert!(RuleFile::read(text, ReadOptions::default()).is_err());
+    assert!(RuleFile::parse(text, ReadOptions::default()).is_err());
 }
 
-const EVERYTHING: &str = r#"
+const GROUP_WITH_ALL_FIELDS: &str = r#"
 name: everything
 interval: 1h30m
 query_offset: 30s
@@ -97,46 +97,46 @@ rules:
 "#;
 
 #[test]
-fn what_is_written_reads_back() {
-    let group = RuleGroup::read(EVERYTHING).unwrap();
+fn group_round_trips_through_yaml() {
+    let group = RuleGroup::parse(GROUP_WITH_ALL_FIELDS).unwrap();
     assert_eq!((group.interval_ms, group.query_offset_ms), (Some(5_400_000), Some(30_000)));
     assert_eq!(group.rules[0].labels["team"], "b");
     assert_eq!(group.rules[1].labels["team"], "a");
-    let written = serde_yaml_ng::to_string(&group).unwrap();
-    assert_eq!(written.trim(), EVERYTHING.trim());
-    assert_eq!(RuleGroup::read(&written), Ok(group.clone()));
+    let serialized = serde_yaml_ng::to_string(&group).unwrap();
+    assert_eq!(serialized.trim(), GROUP_WITH_ALL_FIELDS.trim());
+    assert_eq!(RuleGroup::parse(&serialized), Ok(group.clone()));
 }
 
 #[test]
-fn clients_that_know_fewer_fields_change_no_language() {
-    let text = format!("{EVERYTHING}- record: lines\n  expr: rate({{app=\"shop\"}}[5m])\n");
-    let group = RuleGroup::read(&text).unwrap();
-    let shown = serde_yaml_ng::to_string(&group.for_clients()).unwrap();
-    assert!(!shown.contains("language"), "{shown}");
-    let mut back = RuleGroup::read(&shown).unwrap();
-    assert!(back.labels.is_empty());
-    assert_eq!(back.rules[1].labels, group.rules[1].labels);
+fn round_trip_through_api_client_preserves_languages() {
+    let text = format!("{GROUP_WITH_ALL_FIELDS}- record: lines\n  expr: rate({{app=\"shop\"}}[5m])\n");
+    let group = RuleGroup::parse(&text).unwrap();
+    let serialized = serde_yaml_ng::to_string(&group.for_api_clients()).unwrap();
+    assert!(!serialized.contains("language"), "{serialized}");
+    let mut returned = RuleGroup::parse(&serialized).unwrap();
+    assert!(returned.labels.is_empty());
+    assert_eq!(returned.rules[1].labels, group.rules[1].labels);
     let languages =
         |group: &RuleGroup| group.rules.iter().map(|rule| rule.expression.language()).collect::<Vec<_>>();
-    assert_ne!(languages(&back), languages(&group));
-    back.keep_languages(&group);
-    assert_eq!(languages(&back), languages(&group));
-    assert_eq!(RuleGroup::read(&serde_yaml_ng::to_string(&back).unwrap()), Ok(back.clone()));
+    assert_ne!(languages(&returned), languages(&group));
+    returned.inherit_languages(&group);
+    assert_eq!(languages(&returned), languages(&group));
+    assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&returned).unwrap()), Ok(returned.clone()));
     // An explicit language takes precedence over the previous one.
-    let mut other =
-        RuleGroup::read(&format!("{shown}language: promql\n").replace(" |= \"error\"", "")).unwrap();
-    other.keep_languages(&group);
-    assert!(languages(&other).iter().all(|language| *language == Language::PromQl));
+    let mut explicit =
+        RuleGroup::parse(&format!("{serialized}language: promql\n").replace(" |= \"error\"", "")).unwrap();
+    explicit.inherit_languages(&group);
+    assert!(languages(&explicit).iter().all(|language| *language == QueryLanguage::PromQl));
 }
 
 #[test]
-fn a_group_may_stand_alone() {
-    let read = |text: &str| RuleGroup::read(text).map(|group| group.query_offset_ms);
-    assert_eq!(read("{name: a, evaluation_delay: 1m}"), Ok(Some(60_000)));
-    assert_eq!(read("{name: a, evaluation_delay: 1m, query_offset: 60s}"), Ok(Some(60_000)));
-    assert!(read("{name: a, evaluation_delay: 1m, query_offset: 2m}").is_err());
-    assert!(read("").is_err());
-    assert!(read("name: a\n---\nname: b\n").is_err());
+fn parses_single_group() {
+    let query_offset = |text: &str| RuleGroup::parse(text).map(|group| group.query_offset_ms);
+    assert_eq!(query_offset("{name: a, evaluation_delay: 1m}"), Ok(Some(60_000)));
+    assert_eq!(query_offset("{name: a, evaluation_delay: 1m, query_offset: 60s}"), Ok(Some(60_000)));
+    assert!(query_offset("{name: a, evaluation_delay: 1m, query_offset: 2m}").is_err());
+    assert!(query_offset("").is_err());
+    assert!(query_offset("name: a\n---\nname: b\n").is_err());
 }
 
 fn resource(name: &str) -> String {
@@ -155,7 +155,7 @@ fn prometheus_rule_resources_are_rule_files() {
         (format!("---\n# header\n---\n{shop}\n---\n{bank}\n---\n"), vec!["g", "prod/bank/g"]),
         (format!("apiVersion: v1\nkind: List\nitems:\n- {shop}\n- {bank}\n"), vec!["g", "prod/bank/g"]),
     ] {
-        let file = RuleFile::read(&text, ReadOptions::default()).unwrap();
+        let file = RuleFile::parse(&text, ReadOptions::default()).unwrap();
         let names: Vec<&str> = file.groups.iter().map(|group| group.name.as_str()).collect();
         assert_eq!(names, expected, "{text}");
         assert!(!file.has_more_documents && file.groups.iter().all(|group| group.rules.len() == 1));
@@ -171,8 +171,8 @@ fn a_resource_without_readable_groups_is_an_error() {
         (format!("{shop}\n---\nkind: ConfigMap\n"), "3:7: unsupported resource kind \"ConfigMap\""),
         (format!("{shop}\n---\nkind: ]\n"), "3:7: "),
     ] {
-        let found = errors(&text);
-        assert!(found[0].starts_with(start), "{found:?}");
+        let messages = errors(&text);
+        assert!(messages[0].starts_with(start), "{messages:?}");
     }
 }
 
@@ -189,19 +189,21 @@ fn an_ambiguous_rule_takes_the_language_of_its_file() {
     };
     let (logs, metrics) = (r#"rate({app="a"} |= "x" [5m])"#, "up == 0");
     for (text, expected) in [
-        (file("", &[logs, "vector(1)"]), Language::LogQl),
-        (file("", &[metrics]), Language::PromQl),
-        (resource("shop").replace("expr: up", r#"expr: 'rate({app="a"}[5m])'"#), Language::PromQl),
-        (file("promql", &[logs]), Language::PromQl),
-        (file("logql", &[logs, metrics]), Language::LogQl),
+        (file("", &[logs, "vector(1)"]), QueryLanguage::LogQl),
+        (file("", &[metrics]), QueryLanguage::PromQl),
+        (resource("shop").replace("expr: up", r#"expr: 'rate({app="a"}[5m])'"#), QueryLanguage::PromQl),
+        (file("promql", &[logs]), QueryLanguage::PromQl),
+        (file("logql", &[logs, metrics]), QueryLanguage::LogQl),
     ] {
-        let read = RuleFile::read(&text, ReadOptions::default()).unwrap();
-        assert_eq!(read.groups[0].rules[0].expression.language(), expected, "{text}");
+        let parsed = RuleFile::parse(&text, ReadOptions::default()).unwrap();
+        assert_eq!(parsed.groups[0].rules[0].expression.language(), expected, "{text}");
     }
     for text in [file("", &[]), file("", &[logs, metrics])] {
-        let found = errors(&text);
-        assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].starts_with("5:5: group \"a\", rule 1, ") && found[0].contains("language: logql"));
+        let messages = errors(&text);
+        assert_eq!(messages.len(), 1, "{messages:?}");
+        assert!(
+            messages[0].starts_with("5:5: group \"a\", rule 1, ") && messages[0].contains("language: logql")
+        );
     }
 }
 
@@ -209,10 +211,10 @@ fn an_ambiguous_rule_takes_the_language_of_its_file() {
 fn preferring_logql_changes_only_new_ambiguous_rules() {
     let stored = "name: g\nrules:\n- {alert: A, expr: up}\n- {alert: B, expr: 'rate({app=\"b\"}[5m])'}\n";
     let mut group =
-        RuleGroup::read(&format!("{stored}- {{alert: C, expr: 'rate({{app=\"c\"}}[5m])'}}\n")).unwrap();
-    group.keep_languages(&RuleGroup::read(stored).unwrap());
+        RuleGroup::parse(&format!("{stored}- {{alert: C, expr: 'rate({{app=\"c\"}}[5m])'}}\n")).unwrap();
+    group.inherit_languages(&RuleGroup::parse(stored).unwrap());
     group.prefer_logql();
     let languages: Vec<_> = group.rules.iter().map(|rule| rule.expression.language()).collect();
-    assert_eq!(languages, [Language::PromQl, Language::PromQl, Language::LogQl]);
-    assert_eq!(RuleGroup::read(&serde_yaml_ng::to_string(&group).unwrap()), Ok(group));
+    assert_eq!(languages, [QueryLanguage::PromQl, QueryLanguage::PromQl, QueryLanguage::LogQl]);
+    assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&group).unwrap()), Ok(group));
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use tricord_promql::format::duration;
+use tricord_promql::format::format_duration;
 
 use super::{Rule, RuleFile, RuleGroup};
 
@@ -21,15 +21,15 @@ impl Serialize for RuleGroup {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("name", &self.name)?;
         if let Some(ms) = self.interval_ms {
-            map.serialize_entry("interval", &duration(ms))?;
+            map.serialize_entry("interval", &format_duration(ms))?;
         }
         if let Some(ms) = self.query_offset_ms {
-            map.serialize_entry("query_offset", &duration(ms))?;
+            map.serialize_entry("query_offset", &format_duration(ms))?;
         }
         if self.limit > 0 {
             map.serialize_entry("limit", &self.limit)?;
         }
-        entries(&mut map, "labels", &self.labels)?;
+        serialize_if_not_empty(&mut map, "labels", &self.labels)?;
         if !self.source_tenants.is_empty() {
             map.serialize_entry("source_tenants", &self.source_tenants)?;
         }
@@ -56,19 +56,19 @@ impl Serialize for Rule {
         if let Some(alerting) = alerting {
             for (field, ms) in [("for", alerting.for_ms), ("keep_firing_for", alerting.keep_firing_for_ms)] {
                 if ms > 0 {
-                    map.serialize_entry(field, &duration(ms))?;
+                    map.serialize_entry(field, &format_duration(ms))?;
                 }
             }
         }
-        entries(&mut map, "labels", &self.own_labels)?;
+        serialize_if_not_empty(&mut map, "labels", &self.rule_labels)?;
         if let Some(alerting) = alerting {
-            entries(&mut map, "annotations", &alerting.annotations)?;
+            serialize_if_not_empty(&mut map, "annotations", &alerting.annotations)?;
         }
         map.end()
     }
 }
 
-fn entries<M: SerializeMap>(
+fn serialize_if_not_empty<M: SerializeMap>(
     map: &mut M,
     name: &str,
     pairs: &BTreeMap<String, String>,

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Labels, METRIC_NAME, Value};
+use tricord_model::{Labels, METRIC_NAME, SampleValue};
 
-use super::Failure;
-use crate::file::{Alerting, Rule};
-use crate::text::{Surroundings, Writer};
-use crate::vector_sample::Element;
+use super::RuleFailure;
+use crate::file::{AlertingRule, Rule};
+use crate::text::{TemplateContext, TemplateExpander};
+use crate::vector_sample::VectorElement;
 
 /// The metric with one series per pending or firing alert.
 pub(crate) const ALERTS: &str = "ALERTS";
 /// The metric whose value is the time at which an alert became active, in seconds.
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-pub(crate) const ALERT_NAME: &str = "alertname";
+pub(crate) const ALERT_NAME_LABEL: &str = "alertname";
 /// The label of [`ALERTS`] that contains the alert state.
-pub(crate) const ALERT_STATE: &str = "alertstate";
+pub(crate) const ALERT_STATE_LABEL: &str = "alertstate";
 
 /// How long a resolved alert is retained and resent, in case a notification was lost.
-pub(super) const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
+pub(super) const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
 
 /// The lifecycle state of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,21 +65,21 @@ pub struct Alert {
     pub(super) last_sent_ms: Option<i64>,
     /// Whether the alert was restored from stored series that another rule with the same name could also have
     /// written.
-    pub(super) is_doubtful: bool,
+    pub(super) has_ambiguous_owner: bool,
 }
 
 /// The alerts of one rule, keyed by their labels.
-pub(super) type Alerts = BTreeMap<Labels, Alert>;
+pub(super) type AlertMap = BTreeMap<Labels, Alert>;
 
 /// The value and annotations of an alert in the current evaluation.
-pub(super) struct Found {
+pub(super) struct AlertSample {
     value: f64,
     annotations: BTreeMap<String, String>,
 }
 
 /// The creation, state change or removal of an alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct AlertTransition {
     /// The labels of the alert.
     pub labels: Labels,
     /// The previous state, or `None` if the alert is new.
@@ -90,90 +90,97 @@ pub struct Change {
 
 /// Expands the rule's label and annotation templates for each series in `result`, and returns the alerts
 /// keyed by their labels.
-pub(super) fn found(
+pub(super) fn alerts_in_result(
     rule: &Rule,
-    alerting: &Alerting,
-    result: Vec<Element>,
-    surroundings: &Surroundings<'_>,
-) -> Result<BTreeMap<Labels, Found>, Failure> {
-    let mut found = BTreeMap::new();
-    for element in result {
-        let writer = Writer::new(&element, surroundings);
-        let mut labels = element.labels.to_builder();
+    alerting: &AlertingRule,
+    result: Vec<VectorElement>,
+    template_context: &TemplateContext<'_>,
+) -> Result<BTreeMap<Labels, AlertSample>, RuleFailure> {
+    let mut present = BTreeMap::new();
+    for sample in result {
+        let expander = TemplateExpander::new(&sample, template_context);
+        let mut labels = sample.labels.to_builder();
         labels.remove(METRIC_NAME);
-        for (name, value) in writer.labels(&alerting.label_texts)? {
+        for (name, value) in expander.expand_labels(&alerting.label_templates)? {
             labels.set(&name, &value);
         }
-        let labels = labels.set(ALERT_NAME, &rule.name).finish();
-        let annotations = writer.annotations(&alerting.annotation_texts);
-        let value = if let Value::Float(value) = element.value { value } else { 0.0 };
-        if found.insert(labels.clone(), Found { value, annotations }).is_some() {
-            let message = format!("two series of the result make one alert, {labels}");
+        let labels = labels.set(ALERT_NAME_LABEL, &rule.name).finish();
+        let annotations = expander.expand_annotations(&alerting.annotation_templates);
+        let value = if let SampleValue::Float(value) = sample.value { value } else { 0.0 };
+        if present.insert(labels.clone(), AlertSample { value, annotations }).is_some() {
+            let message = format!(
+                "two series in the result produce the same alert after applying the rule's labels: {labels}"
+            );
             return Err(message.into());
         }
     }
-    Ok(found)
+    Ok(present)
 }
 
 /// Advances the alerts of a rule by one evaluation. `present` contains the alerts in the query result.
-pub(super) fn advance(alerts: &mut Alerts, mut found: BTreeMap<Labels, Found>, rule: &Alerting, now_ms: i64) {
-    alerts.retain(|labels, alert| match found.remove(labels) {
-        Some(found) if alert.state == AlertState::Inactive => {
-            *alert = Alert::new(found, now_ms);
-            alert.judge(rule, now_ms);
+pub(super) fn advance(
+    alerts: &mut AlertMap,
+    mut present: BTreeMap<Labels, AlertSample>,
+    rule: &AlertingRule,
+    now_ms: i64,
+) {
+    alerts.retain(|labels, alert| match present.remove(labels) {
+        Some(sample) if alert.state == AlertState::Inactive => {
+            *alert = Alert::new(sample, now_ms);
+            alert.apply_for_duration(rule, now_ms);
             true
         }
-        Some(Found { value, annotations }) => {
+        Some(AlertSample { value, annotations }) => {
             (alert.value, alert.annotations) = (value, annotations);
-            (alert.keep_firing_since_ms, alert.is_doubtful) = (None, false);
-            alert.judge(rule, now_ms);
+            (alert.keep_firing_since_ms, alert.has_ambiguous_owner) = (None, false);
+            alert.apply_for_duration(rule, now_ms);
             true
         }
-        None => alert.miss(rule, now_ms),
+        None => alert.handle_absence(rule, now_ms),
     });
-    for (labels, found) in found {
-        let mut alert = Alert::new(found, now_ms);
-        alert.judge(rule, now_ms);
+    for (labels, sample) in present {
+        let mut alert = Alert::new(sample, now_ms);
+        alert.apply_for_duration(rule, now_ms);
         alerts.insert(labels, alert);
     }
 }
 
 impl Alert {
-    fn new(found: Found, now_ms: i64) -> Self {
+    fn new(sample: AlertSample, now_ms: i64) -> Self {
         Self {
             state: AlertState::Pending,
-            annotations: found.annotations,
-            value: found.value,
+            annotations: sample.annotations,
+            value: sample.value,
             active_since_ms: now_ms,
             fired_ms: None,
             keep_firing_since_ms: None,
             resolved_ms: None,
             last_sent_ms: None,
-            is_doubtful: false,
+            has_ambiguous_owner: false,
         }
     }
 
     /// Creates an active alert from the state stored in `ALERTS` and `ALERTS_FOR_STATE`.
-    pub(super) fn read_back(
+    pub(super) fn restored(
         state: AlertState,
         active_since_ms: i64,
         fired_ms: i64,
-        is_doubtful: bool,
+        has_ambiguous_owner: bool,
     ) -> Self {
-        let found = Found { value: 0.0, annotations: BTreeMap::new() };
+        let sample = AlertSample { value: 0.0, annotations: BTreeMap::new() };
         let fired_ms = (state == AlertState::Firing).then_some(fired_ms);
-        Self { state, fired_ms, is_doubtful, ..Self::new(found, active_since_ms) }
+        Self { state, fired_ms, has_ambiguous_owner, ..Self::new(sample, active_since_ms) }
     }
 
     /// Switches between pending and firing according to the rule's `for` duration. A firing alert returns to
     /// pending if `for` was increased.
-    fn judge(&mut self, rule: &Alerting, now_ms: i64) {
-        let is_due = now_ms.saturating_sub(self.active_since_ms) >= rule.for_ms;
+    fn apply_for_duration(&mut self, rule: &AlertingRule, now_ms: i64) {
+        let has_for_elapsed = now_ms.saturating_sub(self.active_since_ms) >= rule.for_ms;
         match self.state {
-            AlertState::Pending if is_due => {
+            AlertState::Pending if has_for_elapsed => {
                 (self.state, self.fired_ms) = (AlertState::Firing, Some(now_ms));
             }
-            AlertState::Firing if !is_due => {
+            AlertState::Firing if !has_for_elapsed => {
                 self.state = AlertState::Pending;
                 (self.fired_ms, self.last_sent_ms, self.keep_firing_since_ms) = (None, None, None);
             }
@@ -182,60 +189,62 @@ impl Alert {
     }
 
     /// Handles an evaluation in which the alert's series is absent. Returns whether to retain the alert.
-    fn miss(&mut self, rule: &Alerting, now_ms: i64) -> bool {
+    fn handle_absence(&mut self, rule: &AlertingRule, now_ms: i64) -> bool {
         match self.state {
             AlertState::Pending => false,
             // The alert may belong to another rule and still be firing there, so drop it without resolving
             // it.
-            AlertState::Firing if self.is_doubtful => false,
+            AlertState::Firing if self.has_ambiguous_owner => false,
             AlertState::Firing => {
                 let since = *self.keep_firing_since_ms.get_or_insert(now_ms);
                 if now_ms.saturating_sub(since) < rule.keep_firing_for_ms {
-                    self.judge(rule, now_ms);
+                    self.apply_for_duration(rule, now_ms);
                 } else {
                     (self.state, self.resolved_ms) = (AlertState::Inactive, Some(now_ms));
                 }
                 true
             }
-            AlertState::Inactive => {
-                self.resolved_ms.is_some_and(|at| now_ms.saturating_sub(at) <= RESOLVED_KEPT_MS)
-            }
+            AlertState::Inactive => self
+                .resolved_ms
+                .is_some_and(|resolved_ms| now_ms.saturating_sub(resolved_ms) <= RESOLVED_RETENTION_MS),
         }
     }
 }
 
 /// Fails if a rule has more active alerts than the group's `limit`. The failure discards all of the rule's
 /// alerts.
-pub(super) fn within_limit(alerts: &Alerts, limit: u64) -> Result<(), Failure> {
+pub(super) fn check_limit(alerts: &AlertMap, limit: u64) -> Result<(), RuleFailure> {
     let active = alerts.values().filter(|alert| alert.state != AlertState::Inactive).count();
     if limit == 0 || active as u64 <= limit {
         return Ok(());
     }
-    let message = format!("there are {active} alerts, and the group's limit is {limit}: all are forgotten");
-    Err(Failure { message, forgets_alerts: true })
+    let message = format!(
+        "the rule has {active} active alerts, but the group's limit is {limit}; discarding all of them"
+    );
+    Err(RuleFailure { message, clears_alerts: true })
 }
 
 /// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of every active alert.
-pub(super) fn samples(alerts: &Alerts) -> Vec<Element> {
+pub(super) fn samples(alerts: &AlertMap) -> Vec<VectorElement> {
     let mut samples = Vec::with_capacity(2 * alerts.len());
     for (labels, alert) in alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive) {
         let mut builder = labels.to_builder();
-        let since = builder.set(METRIC_NAME, ALERTS_FOR_STATE).finish();
-        let state = builder.set(METRIC_NAME, ALERTS).set(ALERT_STATE, alert.state.as_str()).finish();
-        samples.push(Element::float(state, 1.0));
-        samples.push(Element::float(since, alert.active_since_ms.div_euclid(1000) as f64));
+        let for_state = builder.set(METRIC_NAME, ALERTS_FOR_STATE).finish();
+        let state = builder.set(METRIC_NAME, ALERTS).set(ALERT_STATE_LABEL, alert.state.as_str()).finish();
+        samples.push(VectorElement::float(state, 1.0));
+        samples.push(VectorElement::float(for_state, alert.active_since_ms.div_euclid(1000) as f64));
     }
     samples
 }
 
 /// Returns the alerts whose state differs between `before` and `after`.
-pub(super) fn changes(before: &Alerts, after: &Alerts) -> Vec<Change> {
-    let state = |alerts: &Alerts, labels: &Labels| alerts.get(labels).map(|alert| alert.state);
-    let gone = before.keys().filter(|labels| !after.contains_key(*labels));
-    let change = |labels: &Labels| Change {
+pub(super) fn transitions(before: &AlertMap, after: &AlertMap) -> Vec<AlertTransition> {
+    let state = |alerts: &AlertMap, labels: &Labels| alerts.get(labels).map(|alert| alert.state);
+    let removed = before.keys().filter(|labels| !after.contains_key(*labels));
+    let change = |labels: &Labels| AlertTransition {
         labels: labels.clone(),
         from: state(before, labels),
         to: state(after, labels),
     };
-    after.keys().chain(gone).map(change).filter(|change| change.from != change.to).collect()
+    after.keys().chain(removed).map(change).filter(|change| change.from != change.to).collect()
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tricord_model::{Labels, moment};
+use tricord_model::{Labels, format_timestamp};
 
 use super::alerts::{Alert, AlertState};
-use super::{GroupState, Health};
+use super::{GroupState, RuleHealth};
 
 /// Added to the firing alerts of a failing rule. Its value is the time of the last successful evaluation.
-const UNCHECKED: &str = "unchecked_since";
+const UNCHECKED_SINCE_ANNOTATION: &str = "unchecked_since";
 
 /// The bytes that Go's `url.QueryEscape` percent-encodes. It writes a space as `+`.
 const QUERY_ESCAPES: &AsciiSet =
@@ -18,7 +18,7 @@ const QUERY_ESCAPES: &AsciiSet =
 /// A firing or resolved alert that is due to be sent to Alertmanager.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Notification {
+pub struct AlertNotification {
     /// The labels that identify the alert.
     pub labels: Labels,
     /// The expanded annotations.
@@ -28,7 +28,7 @@ pub struct Notification {
     /// When the alert was resolved. For a firing alert, when Alertmanager expires it unless it is resent.
     pub ends_ms: i64,
     /// A link to the rule's expression.
-    pub generator: String,
+    pub generator_url: String,
 }
 
 impl GroupState {
@@ -38,41 +38,41 @@ impl GroupState {
     ///
     /// The alerts of a failing rule are still resent, with the `unchecked_since` annotation, because
     /// Alertmanager would otherwise expire them. When catching up, call this only after the last evaluation.
-    pub fn notices(&mut self, now_ms: i64) -> Vec<Notification> {
+    pub fn take_due_notifications(&mut self, now_ms: i64) -> Vec<AlertNotification> {
         let delay_ms = self.settings.resend_delay_ms;
         let ends_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
-        let mut notices = Vec::new();
+        let mut notifications = Vec::new();
         for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {
             let unchecked_ms = match state.health {
-                Health::Failing(_) => state.last_good_round_ms,
+                RuleHealth::Failing(_) => state.last_success_ms,
                 _ => None,
             };
-            let mut generator = None;
+            let mut generator_url = None;
             for (labels, alert) in &mut state.alerts {
-                if !alert.is_to_be_sent(now_ms, delay_ms) {
+                if !alert.should_send(now_ms, delay_ms) {
                     continue;
                 }
                 alert.last_sent_ms = Some(now_ms);
-                let make = || link(&self.settings.external_url, &rule.expression.to_string());
+                let build_url = || graph_url(&self.settings.external_url, &rule.expression.to_string());
                 let mut annotations = alert.annotations.clone();
                 if let Some(since_ms) = unchecked_ms.filter(|_| alert.state == AlertState::Firing) {
-                    annotations.insert(UNCHECKED.to_owned(), moment(since_ms));
+                    annotations.insert(UNCHECKED_SINCE_ANNOTATION.to_owned(), format_timestamp(since_ms));
                 }
-                notices.push(Notification {
+                notifications.push(AlertNotification {
                     labels: labels.clone(),
                     annotations,
                     starts_ms: alert.fired_ms.unwrap_or(alert.active_since_ms),
                     ends_ms: alert.resolved_ms.unwrap_or(ends_ms),
-                    generator: generator.get_or_insert_with(make).clone(),
+                    generator_url: generator_url.get_or_insert_with(build_url).clone(),
                 });
             }
         }
-        notices
+        notifications
     }
 }
 
 impl Alert {
-    fn is_to_be_sent(&self, now_ms: i64, delay_ms: i64) -> bool {
+    fn should_send(&self, now_ms: i64, delay_ms: i64) -> bool {
         if self.state == AlertState::Pending {
             return false;
         }
@@ -83,7 +83,7 @@ impl Alert {
 }
 
 /// Returns the URL of the Prometheus page that shows `expression` as a table.
-fn link(external_url: &str, expression: &str) -> String {
+fn graph_url(external_url: &str, expression: &str) -> String {
     let expression = utf8_percent_encode(expression, QUERY_ESCAPES).to_string().replace(' ', "+");
     format!("{}/graph?g0.expr={expression}&g0.tab=1", external_url.trim_end_matches('/'))
 }

@@ -4,15 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tricord_model::{Labels, METRIC_NAME, Matcher, Points, Value};
+use tricord_model::{Labels, METRIC_NAME, Matcher, SampleValue, SeriesPoints};
 use tricord_promql::ast::{Duration, MatrixSelector, VectorSelector};
 use tricord_promql::value::QueryValue;
 
-use super::alerts::{ALERT_NAME, ALERT_STATE, ALERTS, ALERTS_FOR_STATE, Alert, AlertState, RESOLVED_KEPT_MS};
-use super::{GroupState, Health, RuleState};
+use super::alerts::{
+    ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE, Alert, AlertState, RESOLVED_RETENTION_MS,
+};
+use super::{GroupState, RuleHealth, RuleState};
 use crate::file::RuleGroup;
-use crate::schedule::Schedule;
-use crate::settings::Settings;
+use crate::schedule::GroupSchedule;
+use crate::settings::EvaluationSettings;
 
 impl RuleGroup {
     /// Returns selectors for all series that the group writes. As instant queries at an evaluation's
@@ -22,16 +24,16 @@ impl RuleGroup {
     pub fn output_queries(&self) -> BTreeSet<String> {
         let selector = |name: &str, alert: Option<&str>| {
             let name = Matcher::equal(METRIC_NAME, name);
-            let alert = alert.map(|alert| Matcher::equal(ALERT_NAME, alert));
+            let alert = alert.map(|alert| Matcher::equal(ALERT_NAME_LABEL, alert));
             let matchers = std::iter::once(name).chain(alert).collect();
             let selector = VectorSelector { matchers, ..VectorSelector::default() };
             MatrixSelector { selector, range: Duration::Constant(1) }.to_string()
         };
-        let of_rule = |rule: &crate::file::Rule| match rule.alerting() {
+        let rule_selectors = |rule: &crate::file::Rule| match rule.alerting() {
             None => vec![selector(&rule.name, None)],
             Some(_) => [ALERTS, ALERTS_FOR_STATE].map(|name| selector(name, Some(&rule.name))).to_vec(),
         };
-        self.rules.iter().flat_map(of_rule).collect()
+        self.rules.iter().flat_map(rule_selectors).collect()
     }
 
     /// Returns how long before the last completed evaluation the state should be rebuilt, in milliseconds, or
@@ -41,9 +43,9 @@ impl RuleGroup {
     /// timestamps. The replay restores the state that is not stored: annotations, `keep_firing_for` periods,
     /// and recently resolved alerts whose notifications may have been lost.
     #[must_use]
-    pub fn overlap_ms(&self) -> i64 {
+    pub fn replay_duration_ms(&self) -> i64 {
         let alerting = self.rules.iter().filter_map(|rule| rule.alerting());
-        alerting.map(|alerting| alerting.keep_firing_for_ms.max(RESOLVED_KEPT_MS)).max().unwrap_or(0)
+        alerting.map(|alerting| alerting.keep_firing_for_ms.max(RESOLVED_RETENTION_MS)).max().unwrap_or(0)
     }
 }
 
@@ -53,9 +55,9 @@ impl GroupState {
     #[must_use]
     pub fn rebuild(
         group: Arc<RuleGroup>,
-        settings: Arc<Settings>,
-        schedule: &Schedule,
-        round_ms: i64,
+        settings: Arc<EvaluationSettings>,
+        schedule: &GroupSchedule,
+        eval_ms: i64,
         output: &[QueryValue],
     ) -> Self {
         let mut state = Self::new(group, settings);
@@ -63,31 +65,35 @@ impl GroupState {
             QueryValue::Matrix(series) => Some(series),
             _ => None,
         });
-        let series: Vec<&(Labels, Points)> = matrices.flatten().collect();
-        let since: BTreeMap<Labels, i64> =
+        let series: Vec<&(Labels, SeriesPoints)> = matrices.flatten().collect();
+        let active_times: BTreeMap<Labels, i64> =
             series.iter().filter_map(|series| active_since(series, schedule)).collect();
         for (labels, _) in series {
             let writers = || state.group.rules.iter().enumerate().filter(|(_, rule)| rule.may_write(labels));
-            let is_doubtful = writers().count() > 1;
-            let writers: Vec<usize> = writers().map(|(at, _)| at).collect();
-            for at in writers {
-                let (Some(rule), Some(known)) = (state.group.rules.get(at), state.rules.get_mut(at)) else {
+            let has_ambiguous_owner = writers().count() > 1;
+            let writers: Vec<usize> = writers().map(|(index, _)| index).collect();
+            for index in writers {
+                let (Some(rule), Some(rule_state)) =
+                    (state.group.rules.get(index), state.rules.get_mut(index))
+                else {
                     continue;
                 };
-                known.series.insert(labels.clone());
+                rule_state.series.insert(labels.clone());
                 let Some(alerting) = rule.alerting().filter(|_| labels.name() == ALERTS) else { continue };
-                let alert_state = match labels.get(ALERT_STATE) {
+                let alert_state = match labels.get(ALERT_STATE_LABEL) {
                     Some("firing") => AlertState::Firing,
                     _ => AlertState::Pending,
                 };
-                let labels = labels.filtered(|name| !matches!(name, METRIC_NAME | ALERT_STATE));
-                let active_ms = since.get(&labels).copied().unwrap_or(round_ms);
-                let fired_ms = schedule.at_or_after(active_ms.saturating_add(alerting.for_ms)).min(round_ms);
-                known.alerts.insert(labels, Alert::read_back(alert_state, active_ms, fired_ms, is_doubtful));
+                let labels = labels.filtered(|name| !matches!(name, METRIC_NAME | ALERT_STATE_LABEL));
+                let active_ms = active_times.get(&labels).copied().unwrap_or(eval_ms);
+                let fired_ms = schedule.at_or_after(active_ms.saturating_add(alerting.for_ms)).min(eval_ms);
+                rule_state
+                    .alerts
+                    .insert(labels, Alert::restored(alert_state, active_ms, fired_ms, has_ambiguous_owner));
             }
         }
-        for RuleState { health, last_round_ms, last_good_round_ms, .. } in &mut state.rules {
-            (*health, *last_round_ms, *last_good_round_ms) = (Health::Good, Some(round_ms), Some(round_ms));
+        for RuleState { health, last_eval_ms, last_success_ms, .. } in &mut state.rules {
+            (*health, *last_eval_ms, *last_success_ms) = (RuleHealth::Good, Some(eval_ms), Some(eval_ms));
         }
         state
     }
@@ -95,13 +101,16 @@ impl GroupState {
 
 /// Returns an alert's labels and activation time from its `ALERTS_FOR_STATE` series. The stored value is
 /// truncated to seconds, so the schedule is used to recover the milliseconds.
-fn active_since((labels, points): &(Labels, Points), schedule: &Schedule) -> Option<(Labels, i64)> {
-    let Value::Float(seconds) = points.iter().last()?.value else { return None };
+fn active_since(
+    (labels, points): &(Labels, SeriesPoints),
+    schedule: &GroupSchedule,
+) -> Option<(Labels, i64)> {
+    let SampleValue::Float(seconds) = points.iter().last()?.value else { return None };
     if labels.name() != ALERTS_FOR_STATE {
         return None;
     }
     let written_ms = (seconds as i64).saturating_mul(1000);
-    let round_ms = schedule.at_or_after(written_ms);
-    let active_ms = if round_ms - written_ms < 1000 { round_ms } else { written_ms };
+    let eval_ms = schedule.at_or_after(written_ms);
+    let active_ms = if eval_ms - written_ms < 1000 { eval_ms } else { written_ms };
     Some((labels.without_name(), active_ms))
 }

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use tricord_model::{Labels, METRIC_NAME, STALE_NAN};
 
 use super::GroupState;
-use super::alerts::{ALERT_NAME, ALERT_STATE, ALERTS, ALERTS_FOR_STATE};
+use super::alerts::{ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE};
 use crate::file::Rule;
-use crate::vector_sample::Element;
+use crate::vector_sample::VectorElement;
 
 /// The staleness decisions of one rule evaluation.
 #[derive(Clone, Debug, Default)]
@@ -19,49 +19,49 @@ pub(super) struct StaleSeries {
     /// Series that get a stale marker now.
     ended: Vec<Labels>,
     /// Series whose decision is deferred to a later rule.
-    left: Vec<Labels>,
+    deferred: Vec<Labels>,
     /// The group's stale candidates that this rule processed.
     decided: Vec<Labels>,
 }
 
 impl StaleSeries {
     /// Returns a stale marker for each ended series.
-    pub(super) fn markers(&self) -> impl Iterator<Item = Element> {
-        self.ended.iter().map(|labels| Element::float(labels.clone(), STALE_NAN))
+    pub(super) fn markers(&self) -> impl Iterator<Item = VectorElement> {
+        self.ended.iter().map(|labels| VectorElement::float(labels.clone(), STALE_NAN))
     }
 
     /// Removes the processed series from the group's stale candidates and adds the deferred series.
-    pub(super) fn take_over(self, ending: &mut BTreeSet<Labels>) {
+    pub(super) fn update_candidates(self, candidates: &mut BTreeSet<Labels>) {
         for labels in &self.decided {
-            ending.remove(labels);
+            candidates.remove(labels);
         }
-        ending.extend(self.left);
+        candidates.extend(self.deferred);
     }
 }
 
 impl GroupState {
     /// Decides which series are stale now that a rule has produced `written`. Considers the series of its
     /// last successful evaluation, and the stale candidates that this rule or no rule may write.
-    pub(super) fn endings(&self, rule: usize, written: &BTreeSet<Labels>) -> StaleSeries {
+    pub(super) fn find_stale_series(&self, rule_index: usize, written: &BTreeSet<Labels>) -> StaleSeries {
         let rules = &self.group.rules;
-        let is_ours = |labels: &&Labels| {
+        let is_decided_here = |labels: &&Labels| {
             let mut writers = rules.iter().enumerate().filter(|(_, rule)| rule.may_write(labels)).peekable();
-            writers.peek().is_none() || writers.any(|(at, _)| at == rule)
+            writers.peek().is_none() || writers.any(|(index, _)| index == rule_index)
         };
-        let decided: Vec<Labels> = self.ending.iter().filter(is_ours).cloned().collect();
-        let own = self.rules.get(rule).into_iter().flat_map(|state| &state.series);
-        let mut endings = StaleSeries::default();
-        for labels in own.chain(&decided).collect::<BTreeSet<_>>() {
-            let mut others = self.rules.iter().enumerate().filter(|(at, _)| *at != rule);
+        let decided: Vec<Labels> = self.stale_candidates.iter().filter(is_decided_here).cloned().collect();
+        let previous = self.rules.get(rule_index).into_iter().flat_map(|state| &state.series);
+        let mut stale = StaleSeries::default();
+        for labels in previous.chain(&decided).collect::<BTreeSet<_>>() {
+            let mut others = self.rules.iter().enumerate().filter(|(index, _)| *index != rule_index);
             if written.contains(labels) || others.any(|(_, state)| state.series.contains(labels)) {
                 continue;
             }
-            let goes_on = rules.iter().skip(rule + 1).any(|rule| rule.may_write(labels));
-            let list = if goes_on { &mut endings.left } else { &mut endings.ended };
+            let later_rule_may_write = rules.iter().skip(rule_index + 1).any(|rule| rule.may_write(labels));
+            let list = if later_rule_may_write { &mut stale.deferred } else { &mut stale.ended };
             list.push(labels.clone());
         }
-        endings.decided = decided;
-        endings
+        stale.decided = decided;
+        stale
     }
 }
 
@@ -72,15 +72,15 @@ impl Rule {
         if self.alerting().is_none() {
             return labels.name() == self.name && self.labels.iter().all(|(name, value)| has(name, value));
         }
-        let is_fixed = |name: &str, value: &str| {
-            !value.contains("{{") && !matches!(name, METRIC_NAME | ALERT_NAME | ALERT_STATE)
+        let is_static = |name: &str, value: &str| {
+            !value.contains("{{") && !matches!(name, METRIC_NAME | ALERT_NAME_LABEL | ALERT_STATE_LABEL)
         };
         matches!(labels.name(), ALERTS | ALERTS_FOR_STATE)
-            && has(ALERT_NAME, &self.name)
+            && has(ALERT_NAME_LABEL, &self.name)
             && self
                 .labels
                 .iter()
-                .filter(|(name, value)| is_fixed(name, value))
+                .filter(|(name, value)| is_static(name, value))
                 .all(|(name, value)| has(name, value))
     }
 }

@@ -3,27 +3,27 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tricord_model::{Labels, Points, Sample, Value, is_stale};
+use tricord_model::{Labels, Sample, SampleValue, SeriesPoints, is_stale};
 use tricord_promql::value::QueryValue;
 
 use super::*;
-use crate::schedule::Schedule;
+use crate::schedule::GroupSchedule;
 
 fn group(rules: &str) -> Arc<RuleGroup> {
-    Arc::new(RuleGroup::read(&format!("name: g\ninterval: 30s\nrules:\n{rules}")).unwrap())
+    Arc::new(RuleGroup::parse(&format!("name: g\ninterval: 30s\nrules:\n{rules}")).unwrap())
 }
 
 fn state(rules: &str) -> GroupState {
     GroupState::new(group(rules), Arc::default())
 }
 
-fn up(instances: &[&str]) -> Vec<Element> {
+fn up(instances: &[&str]) -> Vec<VectorElement> {
     let labels = |instance: &&str| Labels::from_pairs([("__name__", "up"), ("instance", instance)]);
-    instances.iter().map(|instance| Element::float(labels(instance), 1.0)).collect()
+    instances.iter().map(|instance| VectorElement::float(labels(instance), 1.0)).collect()
 }
 
-fn no_query(_: &str) -> Result<Vec<Element>, String> {
-    Err("nobody asks here".to_owned())
+fn no_query(_: &str) -> Result<Vec<VectorElement>, String> {
+    Err("unexpected template query".to_owned())
 }
 
 /// Evaluates and commits a rule. Returns its samples as `{labels} value`, or `{labels} ends` for a stale
@@ -31,81 +31,81 @@ fn no_query(_: &str) -> Result<Vec<Element>, String> {
 fn run(
     state: &mut GroupState,
     rule: usize,
-    round_ms: i64,
-    result: Result<Vec<Element>, String>,
+    eval_ms: i64,
+    result: Result<Vec<VectorElement>, String>,
 ) -> Vec<String> {
-    let outcome = state.evaluate(rule, round_ms, result, &no_query);
-    let written = shown(&outcome);
-    state.finish(outcome, Ok(()));
+    let outcome = state.evaluate(rule, eval_ms, result, &no_query);
+    let written = format_samples(&outcome);
+    state.commit(outcome, Ok(()));
     written
 }
 
-fn show(element: &Element) -> String {
-    match &element.value {
-        Value::Float(value) if is_stale(*value) => format!("{} ends", element.labels),
-        Value::Float(value) => format!("{} {value}", element.labels),
-        Value::Histogram(_) => format!("{} a histogram", element.labels),
+fn format_sample(sample: &VectorElement) -> String {
+    match &sample.value {
+        SampleValue::Float(value) if is_stale(*value) => format!("{} ends", sample.labels),
+        SampleValue::Float(value) => format!("{} {value}", sample.labels),
+        SampleValue::Histogram(_) => format!("{} a histogram", sample.labels),
     }
 }
 
-fn is_ending(element: &Element) -> bool {
-    matches!(element.value, Value::Float(value) if is_stale(value))
+fn is_stale_marker(sample: &VectorElement) -> bool {
+    matches!(sample.value, SampleValue::Float(value) if is_stale(value))
 }
 
-fn shown(outcome: &Outcome) -> Vec<String> {
-    outcome.samples().iter().map(show).collect()
+fn format_samples(outcome: &RuleOutcome) -> Vec<String> {
+    outcome.samples().iter().map(format_sample).collect()
 }
 
-fn health(state: &GroupState, rule: usize) -> Health {
+fn health(state: &GroupState, rule: usize) -> RuleHealth {
     state.rules().nth(rule).unwrap().1.health().clone()
 }
 
 #[test]
-fn recorded_series_have_the_labels_of_the_rule_and_end() {
+fn recorded_series_get_rule_labels_and_stale_markers() {
     let mut state =
         state("- {record: a, expr: up, labels: {instance: x, job: y}}\n- {record: b, expr: up}\n");
     assert_eq!(run(&mut state, 0, 0, Ok(up(&["1"]))), [r#"{__name__="a", instance="x", job="y"} 1"#]);
     assert_eq!(run(&mut state, 0, 1, Ok(up(&["1", "2"]))), Vec::<String>::new());
-    assert!(matches!(health(&state, 0), Health::Failing(why) if why.contains("two series")));
+    assert!(matches!(health(&state, 0), RuleHealth::Failing(reason) if reason.contains("two series")));
     assert_eq!(run(&mut state, 0, 2, Err("down".to_owned())), Vec::<String>::new());
     // The failed evaluations wrote no stale marker, so it is written now.
     assert_eq!(run(&mut state, 0, 3, Ok(vec![])), [r#"{__name__="a", instance="x", job="y"} ends"#]);
     assert_eq!(run(&mut state, 0, 4, Ok(vec![])), Vec::<String>::new());
-    assert_eq!((health(&state, 0), health(&state, 1)), (Health::Good, Health::Unknown));
+    assert_eq!((health(&state, 0), health(&state, 1)), (RuleHealth::Good, RuleHealth::Unknown));
 }
 
 #[test]
-fn what_is_not_stored_is_written_again() {
+fn failed_write_can_be_retried() {
     let mut state = state("- {alert: a, expr: up}\n");
     let first = state.evaluate(0, 0, Ok(up(&["1"])), &no_query);
-    let written = shown(&first);
-    state.finish(first, Err("no disk".to_owned()));
-    assert!(matches!(health(&state, 0), Health::Failing(why) if why.contains("no disk")));
+    let written = format_samples(&first);
+    state.commit(first, Err("no disk".to_owned()));
+    assert!(matches!(health(&state, 0), RuleHealth::Failing(reason) if reason.contains("no disk")));
     assert_eq!(run(&mut state, 0, 0, Ok(up(&["1"]))), written);
 }
 
 #[test]
-fn a_series_that_another_rule_goes_on_with_does_not_end() {
+fn series_continued_by_another_rule_is_not_marked_stale() {
     let mut state =
         state("- {record: a, expr: up}\n- {record: a, expr: down}\n- {record: a, expr: x, labels: {l: v}}\n");
     run(&mut state, 0, 0, Ok(up(&["1", "2"])));
     run(&mut state, 1, 0, Ok(vec![]));
     // The second rule could continue both series, and continues one of them.
     assert_eq!(run(&mut state, 0, 1, Ok(vec![])), Vec::<String>::new());
-    let (one, two) = (r#"{__name__="a", instance="1"}"#, r#"{__name__="a", instance="2"}"#);
-    assert_eq!(run(&mut state, 1, 1, Ok(up(&["1"]))), [format!("{one} 1"), format!("{two} ends")]);
+    let (first, second) = (r#"{__name__="a", instance="1"}"#, r#"{__name__="a", instance="2"}"#);
+    assert_eq!(run(&mut state, 1, 1, Ok(up(&["1"]))), [format!("{first} 1"), format!("{second} ends")]);
     // The third rule cannot write this series, because the series does not have its label.
-    assert_eq!(run(&mut state, 1, 2, Ok(vec![])), [format!("{one} ends")]);
+    assert_eq!(run(&mut state, 1, 2, Ok(vec![])), [format!("{first} ends")]);
 }
 
 #[test]
-fn a_changed_group_keeps_what_it_can() {
+fn changed_group_keeps_state_of_matching_rules() {
     let mut state =
         state("- {record: a, expr: up}\n- {record: b, expr: up}\n- {alert: c, expr: up, for: 1m}\n");
     for rule in 0..3 {
         run(&mut state, rule, 0, Ok(up(&["1"])));
     }
-    state.replace(
+    state.replace_group(
         group("- {alert: c, expr: up > 0, for: 30s}\n- {record: b, expr: up * 2}\n"),
         Arc::default(),
     );
@@ -117,99 +117,110 @@ fn a_changed_group_keeps_what_it_can() {
 }
 
 #[test]
-fn more_alerts_than_allowed_are_forgotten() {
+fn exceeding_the_limit_discards_all_alerts() {
     let text = "{name: g, limit: 1, rules: [{alert: a, expr: up}]}";
-    let mut state = GroupState::new(Arc::new(RuleGroup::read(text).unwrap()), Arc::default());
+    let mut state = GroupState::new(Arc::new(RuleGroup::parse(text).unwrap()), Arc::default());
     run(&mut state, 0, 0, Ok(up(&["1"])));
     assert_eq!(run(&mut state, 0, 1, Ok(up(&["1", "2"]))), Vec::<String>::new());
-    assert!(matches!(health(&state, 0), Health::Failing(why) if why.contains("limit is 1")));
+    assert!(matches!(health(&state, 0), RuleHealth::Failing(reason) if reason.contains("limit is 1")));
     assert_eq!(state.rules().next().unwrap().1.active_alerts().count(), 0);
-    assert_eq!(run(&mut state, 0, 2, Ok(vec![])).len(), 2, "both series of the alert end");
+    assert_eq!(
+        run(&mut state, 0, 2, Ok(vec![])).len(),
+        2,
+        "both series of the alert should get a stale marker"
+    );
 }
 
 #[test]
-fn samples_lie_at_the_time_that_was_asked_for() {
+fn samples_are_timestamped_with_the_query_time() {
     let text = "{name: g, query_offset: 1m, rules: [{alert: a, expr: up}]}";
-    let state = GroupState::new(Arc::new(RuleGroup::read(text).unwrap()), Arc::default());
+    let state = GroupState::new(Arc::new(RuleGroup::parse(text).unwrap()), Arc::default());
     let outcome = state.evaluate(0, 90_000, Ok(up(&["1"])), &no_query);
     assert_eq!((state.query_time_ms(90_000), outcome.time_ms()), (30_000, 30_000));
     // An alert is active from the evaluation time, not from the query time.
-    assert!(outcome.samples().iter().any(|sample| sample.value == Value::Float(90.0)));
+    assert!(outcome.samples().iter().any(|sample| sample.value == SampleValue::Float(90.0)));
 }
 
 #[test]
-fn notices_follow_the_life_of_an_alert() {
+fn notifications_follow_the_alert_lifecycle() {
     let mut state = state("- {alert: a, expr: up > 0, for: 30s}\n");
     let mut sent = Vec::new();
-    for round in 0..40 {
-        let now_ms = round * 30_000;
-        let result = match round {
+    for step in 0..40 {
+        let now_ms = step * 30_000;
+        let result = match step {
             0..=4 => Ok(up(&["1"])),
             5 => Err("down".to_owned()),
             _ => Ok(vec![]),
         };
         run(&mut state, 0, now_ms, result);
-        sent.extend(state.notices(now_ms).into_iter().map(|notice| (round, notice)));
+        sent.extend(
+            state.take_due_notifications(now_ms).into_iter().map(|notification| (step, notification)),
+        );
     }
     // The alert fires at step 1, resolves at step 6 and is retained for another 15 minutes. More than a
     // minute must pass before a resend, so it is resent at every third step.
-    let rounds: Vec<i64> = sent.iter().map(|(round, _)| *round).collect();
-    assert_eq!(rounds, [1, 4, 6, 9, 12, 15, 18, 21, 24, 27, 30, 33, 36]);
-    assert!(sent.iter().all(|(_, notice)| notice.starts_ms == 30_000));
-    let ends: Vec<i64> = sent.iter().map(|(_, notice)| notice.ends_ms).take(3).collect();
+    let evaluations: Vec<i64> = sent.iter().map(|(step, _)| *step).collect();
+    assert_eq!(evaluations, [1, 4, 6, 9, 12, 15, 18, 21, 24, 27, 30, 33, 36]);
+    assert!(sent.iter().all(|(_, notification)| notification.starts_ms == 30_000));
+    let ends: Vec<i64> = sent.iter().map(|(_, notification)| notification.ends_ms).take(3).collect();
     assert_eq!(ends, [30_000 + 240_000, 120_000 + 240_000, 180_000]);
-    assert_eq!(sent[0].1.generator, "/graph?g0.expr=up+%3E+0&g0.tab=1");
+    assert_eq!(sent[0].1.generator_url, "/graph?g0.expr=up+%3E+0&g0.tab=1");
 }
 
 #[test]
-fn alerts_of_a_failing_rule_go_on_and_say_so() {
+fn alerts_of_failing_rule_are_resent_with_unchecked_since() {
     let mut state = state("- {alert: a, expr: up}\n");
     run(&mut state, 0, 0, Ok(up(&["1"])));
-    assert!(!state.notices(0)[0].annotations.contains_key("unchecked_since"));
+    assert!(!state.take_due_notifications(0)[0].annotations.contains_key("unchecked_since"));
     run(&mut state, 0, 90_000, Err("down".to_owned()));
-    let again = state.notices(90_000);
-    assert_eq!(again[0].annotations["unchecked_since"], "1970-01-01T00:00:00Z");
-    assert_eq!(again[0].ends_ms, 90_000 + 240_000);
+    let resent = state.take_due_notifications(90_000);
+    assert_eq!(resent[0].annotations["unchecked_since"], "1970-01-01T00:00:00Z");
+    assert_eq!(resent[0].ends_ms, 90_000 + 240_000);
 }
 
 /// Reference model: computes an alert's state and activation time at each evaluation from the full history.
 /// The state machine under test sees only the previous state.
-fn expected(rounds: &[(i64, bool)], for_ms: i64, keep_ms: i64) -> Vec<Option<(AlertState, i64)>> {
-    let mut states = vec![None; rounds.len()];
-    let mut at = 0;
-    while at < rounds.len() {
-        let (start_ms, is_there) = rounds[at];
-        if !is_there {
-            at += 1;
+fn reference_states(
+    evaluations: &[(i64, bool)],
+    for_ms: i64,
+    keep_ms: i64,
+) -> Vec<Option<(AlertState, i64)>> {
+    let mut states = vec![None; evaluations.len()];
+    let mut index = 0;
+    while index < evaluations.len() {
+        let (start_ms, is_present) = evaluations[index];
+        if !is_present {
+            index += 1;
             continue;
         }
-        let present = rounds[at..].iter().take_while(|(_, is_there)| *is_there).count();
-        let fires = (at..at + present).find(|i| rounds[*i].0 - start_ms >= for_ms);
+        let present = evaluations[index..].iter().take_while(|(_, is_present)| *is_present).count();
+        let fires = (index..index + present).find(|i| evaluations[*i].0 - start_ms >= for_ms);
         let end = match fires {
-            None => at + present,
+            None => index + present,
             // The first evaluation at which the series has been absent for `keep_ms`.
-            Some(fires) => (fires..rounds.len())
+            Some(fires) => (fires..evaluations.len())
                 .find(|i| {
-                    let absent = rounds[..=*i].iter().rev().take_while(|(_, is_there)| !*is_there).count();
-                    absent > 0 && rounds[*i].0 - rounds[*i + 1 - absent].0 >= keep_ms
+                    let absent =
+                        evaluations[..=*i].iter().rev().take_while(|(_, is_present)| !*is_present).count();
+                    absent > 0 && evaluations[*i].0 - evaluations[*i + 1 - absent].0 >= keep_ms
                 })
-                .unwrap_or(rounds.len()),
+                .unwrap_or(evaluations.len()),
         };
-        for (i, state) in states.iter_mut().enumerate().take(end).skip(at) {
+        for (i, state) in states.iter_mut().enumerate().take(end).skip(index) {
             let is_firing = fires.is_some_and(|fires| i >= fires);
             *state = Some((if is_firing { AlertState::Firing } else { AlertState::Pending }, start_ms));
         }
-        at = end;
+        index = end;
     }
     states
 }
 
 /// Returns the state and activation time of a single alert from its `ALERTS` and `ALERTS_FOR_STATE` samples.
-fn told(outcome: &Outcome) -> Option<(AlertState, i64)> {
+fn written_alert_state(outcome: &RuleOutcome) -> Option<(AlertState, i64)> {
     let value = |name: &str| {
         let mut samples = outcome.samples().iter().filter(|sample| sample.labels.name() == name);
         samples.find_map(|sample| match sample.value {
-            Value::Float(value) if !is_stale(value) => Some((sample.labels.clone(), value)),
+            SampleValue::Float(value) if !is_stale(value) => Some((sample.labels.clone(), value)),
             _ => None,
         })
     };
@@ -220,82 +231,82 @@ fn told(outcome: &Outcome) -> Option<(AlertState, i64)> {
 }
 
 /// Simulates the result of the output queries for an evaluation: all samples except stale markers.
-fn output(outcome: &Outcome) -> Vec<QueryValue> {
-    let alive = outcome.samples().iter().filter(|sample| !is_ending(sample));
+fn query_output(outcome: &RuleOutcome) -> Vec<QueryValue> {
+    let alive = outcome.samples().iter().filter(|sample| !is_stale_marker(sample));
     let series = alive.map(|sample| {
         let point = Sample { t_ms: outcome.time_ms(), start_ms: 0, value: sample.value.clone() };
-        (sample.labels.clone(), Points::from_iter([point]))
+        (sample.labels.clone(), SeriesPoints::from_iter([point]))
     });
     vec![QueryValue::Matrix(series.collect())]
 }
 
 proptest! {
     #[test]
-    fn alerts_live_as_their_history_says(
+    fn alert_states_match_reference_model(
         steps in prop::collection::vec((1..4_i64, any::<bool>(), 0..4_u8), 1..40),
-        for_rounds in 0..4_i64,
-        keep_rounds in 0..4_i64,
+        for_intervals in 0..4_i64,
+        keep_intervals in 0..4_i64,
     ) {
-        let (for_ms, keep_ms) = (for_rounds * 30_000, keep_rounds * 30_000);
+        let (for_ms, keep_ms) = (for_intervals * 30_000, keep_intervals * 30_000);
         let mut state = state(&format!("- {{alert: a, expr: up, for: {for_ms}ms, keep_firing_for: {keep_ms}ms}}\n"));
         let mut now_ms = 0;
-        let rounds: Vec<(i64, bool)> = steps.iter().map(|(gap, is_there, _)| {
+        let evaluations: Vec<(i64, bool)> = steps.iter().map(|(gap, is_present, _)| {
             now_ms += gap * 30_000;
-            (now_ms, *is_there)
+            (now_ms, *is_present)
         }).collect();
-        let expected = expected(&rounds, for_ms, keep_ms);
+        let expected = reference_states(&evaluations, for_ms, keep_ms);
         let mut written = BTreeSet::new();
-        for (((now_ms, is_there), (.., trouble)), expected) in rounds.into_iter().zip(steps).zip(expected) {
-            let result = || Ok(if is_there { up(&["1"]) } else { vec![] });
-            match trouble {
+        for (((now_ms, is_present), (.., injected_failure)), expected) in evaluations.into_iter().zip(steps).zip(expected) {
+            let result = || Ok(if is_present { up(&["1"]) } else { vec![] });
+            match injected_failure {
                 // A failed write or query before the successful attempt must not affect the result.
-                0 => state.finish(state.evaluate(0, now_ms, result(), &no_query), Err("full".to_owned())),
-                1 => state.finish(state.evaluate(0, now_ms, Err("down".to_owned()), &no_query), Ok(())),
+                0 => state.commit(state.evaluate(0, now_ms, result(), &no_query), Err("full".to_owned())),
+                1 => state.commit(state.evaluate(0, now_ms, Err("down".to_owned()), &no_query), Ok(())),
                 _ => {}
             }
             let outcome = state.evaluate(0, now_ms, result(), &no_query);
-            prop_assert_eq!(told(&outcome), expected);
+            prop_assert_eq!(written_alert_state(&outcome), expected);
             let (ended, alive): (Vec<_>, Vec<_>) =
-                outcome.samples().iter().partition(|sample| is_ending(sample));
+                outcome.samples().iter().partition(|sample| is_stale_marker(sample));
             let alive: BTreeSet<Labels> = alive.into_iter().map(|sample| sample.labels.clone()).collect();
             let ended: BTreeSet<Labels> = ended.into_iter().map(|sample| sample.labels.clone()).collect();
             prop_assert_eq!(ended, written.difference(&alive).cloned().collect::<BTreeSet<_>>());
             written = alive;
-            state.finish(outcome, Ok(()));
+            state.commit(outcome, Ok(()));
         }
     }
 
     #[test]
-    fn a_state_out_of_its_output_goes_on_alike(
-        rounds in prop::collection::vec(any::<bool>(), 2..20),
+    fn rebuilt_state_behaves_like_the_original(
+        evaluations in prop::collection::vec(any::<bool>(), 2..20),
         change_at in 1..19_usize,
-        for_rounds in 0..4_i64,
+        for_intervals in 0..4_i64,
     ) {
-        let text = format!("{{name: g, interval: 1500ms, rules: [{{alert: a, expr: up, for: {}ms}}]}}", for_rounds * 1500);
-        let group = Arc::new(RuleGroup::read(&text).unwrap());
-        let schedule = Schedule::new("t", "n", &group, 60_000);
-        let mut kept = GroupState::new(group.clone(), Arc::default());
+        let text = format!("{{name: g, interval: 1500ms, rules: [{{alert: a, expr: up, for: {}ms}}]}}", for_intervals * 1500);
+        let group = Arc::new(RuleGroup::parse(&text).unwrap());
+        let schedule = GroupSchedule::new("t", "n", &group, 60_000);
+        let mut original = GroupState::new(group.clone(), Arc::default());
         let mut rebuilt: Option<GroupState> = None;
         let mut now_ms = schedule.at_or_after(1_000_000_000);
-        for (at, is_there) in rounds.into_iter().enumerate() {
-            let result = || Ok(if is_there { up(&["1"]) } else { vec![] });
-            let outcome = kept.evaluate(0, now_ms, result(), &no_query);
+        for (at, is_present) in evaluations.into_iter().enumerate() {
+            let result = || Ok(if is_present { up(&["1"]) } else { vec![] });
+            let outcome = original.evaluate(0, now_ms, result(), &no_query);
             if let Some(rebuilt) = &mut rebuilt {
                 let other = rebuilt.evaluate(0, now_ms, result(), &no_query);
-                prop_assert_eq!(shown(&other), shown(&outcome));
-                rebuilt.finish(other, Ok(()));
+                prop_assert_eq!(format_samples(&other), format_samples(&outcome));
+                rebuilt.commit(other, Ok(()));
             }
             if at == change_at {
-                rebuilt = Some(GroupState::rebuild(group.clone(), Arc::default(), &schedule, now_ms, &output(&outcome)));
+                rebuilt = Some(GroupState::rebuild(group.clone(), Arc::default(), &schedule, now_ms, &query_output(&outcome)));
             }
-            kept.finish(outcome, Ok(()));
+            original.commit(outcome, Ok(()));
             now_ms = schedule.after(now_ms);
         }
     }
 }
 
 #[test]
-fn the_queries_for_the_output_name_all_of_it() {
+fn output_queries_cover_all_written_series() {
     let group = group("- {record: 'a:b', expr: up}\n- {record: 'a:b', expr: up}\n- {alert: C d, expr: up}\n");
     let queries: Vec<String> = group.output_queries().into_iter().collect();
     let alerts = |name: &str| format!(r#"{{__name__="{name}",alertname="C d"}}[1ms]"#);
@@ -303,14 +314,14 @@ fn the_queries_for_the_output_name_all_of_it() {
         queries,
         [alerts("ALERTS"), alerts("ALERTS_FOR_STATE"), r#"{__name__="a:b"}[1ms]"#.to_owned()]
     );
-    assert_eq!(group.overlap_ms(), 15 * 60_000);
+    assert_eq!(group.replay_duration_ms(), 15 * 60_000);
     for query in queries {
         tricord_promql::parser::parse(&query, &Default::default()).unwrap();
     }
 }
 
 #[test]
-fn texts_of_alerts_are_templates_over_their_series() {
+fn expands_label_and_annotation_templates() {
     let mut state = state(
         "- alert: a\n  expr: up\n  labels: {host: '{{ $labels.instance }}', none: '{{ $labels.x }}', instance: ''}\n  \
          annotations: {x: '{{ $value }} of {{ with query \"all\" }}{{ . | first | value }}{{ end }}', y: '{{ query \"no\" }}'}\n",
@@ -320,9 +331,9 @@ fn texts_of_alerts_are_templates_over_their_series() {
         _ => Err("no such series".to_owned()),
     };
     let outcome = state.evaluate(0, 0, Ok(up(&["1"])), &query);
-    state.finish(outcome, Ok(()));
-    let (_, known) = state.rules().next().unwrap();
-    let (labels, alert) = known.active_alerts().next().unwrap();
+    state.commit(outcome, Ok(()));
+    let (_, rule_state) = state.rules().next().unwrap();
+    let (labels, alert) = rule_state.active_alerts().next().unwrap();
     assert_eq!(labels, &Labels::from_pairs([("alertname", "a"), ("host", "1")]));
     assert_eq!(alert.annotations["x"], "1 of 1");
     let failed = &alert.annotations["y"];
@@ -333,16 +344,16 @@ fn texts_of_alerts_are_templates_over_their_series() {
 }
 
 #[test]
-fn the_texts_of_all_alerts_are_bounded_together() {
+fn template_output_limit_applies_across_alerts() {
     // Each template expands to one million characters.
     let many: Vec<String> = (0..100).map(|instance| instance.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let long = "{{ printf `%01000000d` 1 }}";
     let mut alerts = state(&format!("- {{alert: A, expr: up, annotations: {{a: '{long}'}}}}\n"));
-    assert_eq!(run(&mut alerts, 0, 0, Ok(up(&many))).len(), 200, "all alerts are there");
-    let is_whole = |(_, alert): &(&Labels, &Alert)| alert.annotations["a"].len() == 1_000_000;
-    assert_eq!(alerts.rules().next().unwrap().1.active_alerts().filter(is_whole).count(), 67);
+    assert_eq!(run(&mut alerts, 0, 0, Ok(up(&many))).len(), 200, "all alerts should be written");
+    let is_complete = |(_, alert): &(&Labels, &Alert)| alert.annotations["a"].len() == 1_000_000;
+    assert_eq!(alerts.rules().next().unwrap().1.active_alerts().filter(is_complete).count(), 67);
     let mut alerts = state(&format!("- {{alert: A, expr: up, labels: {{a: '{long}'}}}}\n"));
     assert!(run(&mut alerts, 0, 0, Ok(up(&many))).is_empty());
-    assert!(matches!(health(&alerts, 0), Health::Failing(why) if why.contains("64 MiB")));
+    assert!(matches!(health(&alerts, 0), RuleHealth::Failing(reason) if reason.contains("64 MiB")));
 }

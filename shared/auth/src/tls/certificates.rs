@@ -14,62 +14,66 @@ use rustls::{
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::error::{WebConfigError, wrong};
+use crate::error::{WebConfigError, invalid_config};
 
 /// The value of `client_auth_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientAuthType {
-    Nothing,
+    NotRequested,
     /// A certificate is optional and is not verified.
-    Any,
+    OptionalUnverified,
     /// A certificate is required but is not verified.
-    SomeCertificate,
+    RequiredUnverified,
     /// A certificate is optional. If present, it must be signed by a trusted CA.
-    VerifiedIfGiven,
+    OptionalVerified,
     /// A certificate that is signed by a trusted CA is required.
-    Verified,
+    RequiredVerified,
 }
 
 impl ClientAuthType {
-    pub(super) fn read(name: &str) -> Result<Self, WebConfigError> {
+    pub(super) fn parse(name: &str) -> Result<Self, WebConfigError> {
         Ok(match name {
-            "" | "NoClientCert" => Self::Nothing,
-            "RequestClientCert" => Self::Any,
+            "" | "NoClientCert" => Self::NotRequested,
+            "RequestClientCert" => Self::OptionalUnverified,
             // `RequireClientCert` is the legacy name.
-            "RequireAnyClientCert" | "RequireClientCert" => Self::SomeCertificate,
-            "VerifyClientCertIfGiven" => Self::VerifiedIfGiven,
-            "RequireAndVerifyClientCert" => Self::Verified,
-            other => return wrong(format!("tls_server_config: client_auth_type: there is no {other:?}")),
+            "RequireAnyClientCert" | "RequireClientCert" => Self::RequiredUnverified,
+            "VerifyClientCertIfGiven" => Self::OptionalVerified,
+            "RequireAndVerifyClientCert" => Self::RequiredVerified,
+            other => {
+                return invalid_config(format!(
+                    "tls_server_config: client_auth_type: unknown value {other:?}"
+                ));
+            }
         })
     }
 
     fn is_mandatory(self) -> bool {
-        matches!(self, Self::SomeCertificate | Self::Verified)
+        matches!(self, Self::RequiredUnverified | Self::RequiredVerified)
     }
 }
 
 /// Builds the verifier for client certificates.
-pub(super) fn verifier(
-    asked: ClientAuthType,
-    authorities: Vec<CertificateDer<'static>>,
-    allowed: Vec<String>,
+pub(super) fn build_client_verifier(
+    client_auth: ClientAuthType,
+    client_cas: Vec<CertificateDer<'static>>,
+    allowed_sans: Vec<String>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, WebConfigError> {
-    if asked == ClientAuthType::Nothing {
-        if !authorities.is_empty() || !allowed.is_empty() {
-            return wrong(
-                "tls_server_config: certificates of clients are described, but client_auth_type asks for none: say \
-                 RequireAndVerifyClientCert",
+    if client_auth == ClientAuthType::NotRequested {
+        if !client_cas.is_empty() || !allowed_sans.is_empty() {
+            return invalid_config(
+                "tls_server_config: client_ca or client_allowed_sans is set, but client_auth_type does \
+                 not request client certificates; set it to RequireAndVerifyClientCert",
             );
         }
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let signed = match asked {
-        ClientAuthType::VerifiedIfGiven | ClientAuthType::Verified => {
+    let chain_verifier = match client_auth {
+        ClientAuthType::OptionalVerified | ClientAuthType::RequiredVerified => {
             let mut roots = RootCertStore::empty();
-            for authority in authorities {
+            for ca in client_cas {
                 roots
-                    .add(authority)
+                    .add(ca)
                     .map_err(|error| WebConfigError(format!("tls_server_config: client_ca: {error}")))?;
             }
             let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
@@ -79,9 +83,9 @@ pub(super) fn verifier(
         _ => None,
     };
     Ok(Arc::new(AllowlistVerifier {
-        signed,
-        is_mandatory: asked.is_mandatory(),
-        allowed,
+        chain_verifier,
+        is_mandatory: client_auth.is_mandatory(),
+        allowed_sans,
         provider: Arc::clone(provider),
     }))
 }
@@ -89,10 +93,10 @@ pub(super) fn verifier(
 #[derive(Debug)]
 struct AllowlistVerifier {
     /// Verifies the certificate chain, if the authentication type requires that.
-    signed: Option<Arc<dyn ClientCertVerifier>>,
+    chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
     /// If this list is not empty, a certificate must have one of these SANs.
-    allowed: Vec<String>,
+    allowed_sans: Vec<String>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -102,19 +106,21 @@ impl ClientCertVerifier for AllowlistVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.signed.as_ref().map_or(&[], |signed| signed.root_hint_subjects())
+        self.chain_verifier.as_ref().map_or(&[], |chain_verifier| chain_verifier.root_hint_subjects())
     }
 
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if let Some(signed) = &self.signed {
-            signed.verify_client_cert(certificate, others, now)?;
+        if let Some(chain_verifier) = &self.chain_verifier {
+            chain_verifier.verify_client_cert(certificate, intermediates, now)?;
         }
-        if !self.allowed.is_empty() && !names(certificate).iter().any(|name| self.allowed.contains(name)) {
+        if !self.allowed_sans.is_empty()
+            && !subject_alt_names(certificate).iter().any(|name| self.allowed_sans.contains(name))
+        {
             return Err(Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure));
         }
         Ok(ClientCertVerified::assertion())
@@ -146,9 +152,9 @@ impl ClientCertVerifier for AllowlistVerifier {
 }
 
 /// Returns the certificate's subject alternative names: DNS names, IP addresses, email addresses and URIs.
-pub(super) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
-    let Ok((_, read)) = X509Certificate::from_der(certificate) else { return Vec::new() };
-    let Ok(Some(names)) = read.subject_alternative_name() else { return Vec::new() };
+pub(super) fn subject_alt_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
     let name = |name: &GeneralName<'_>| match name {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
             Some((*name).to_owned())

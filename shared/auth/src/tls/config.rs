@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use crate::error::{WebConfigError, wrong};
+use crate::error::{WebConfigError, invalid_config};
 
 /// A setting whose value is PEM data.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pem {
+pub(super) enum PemSetting {
     Certificate,
     Key,
     ClientCa,
@@ -37,21 +37,23 @@ impl TlsConfig {
     /// Returns the PEM data of a setting, which is either inline or in the file that the setting names.
     pub(super) fn pem<'a>(
         &'a self,
-        what: Pem,
+        setting: PemSetting,
         files: &'a BTreeMap<PathBuf, Vec<u8>>,
     ) -> Result<Option<&'a [u8]>, WebConfigError> {
-        let (key, inline, path) = match what {
-            Pem::Certificate => ("cert", &self.cert, &self.cert_file),
-            Pem::Key => ("key", &self.key, &self.key_file),
-            Pem::ClientCa => ("client_ca", &self.client_ca, &self.client_ca_file),
+        let (key, inline, path) = match setting {
+            PemSetting::Certificate => ("cert", &self.cert, &self.cert_file),
+            PemSetting::Key => ("key", &self.key, &self.key_file),
+            PemSetting::ClientCa => ("client_ca", &self.client_ca, &self.client_ca_file),
         };
         let inline = inline.as_deref().filter(|text| !text.is_empty());
         match (inline, path.as_ref().filter(|path| !path.as_os_str().is_empty())) {
-            (Some(_), Some(_)) => wrong(format!("{key} and {key}_file are both there: one is enough")),
+            (Some(_), Some(_)) => {
+                invalid_config(format!("{key} and {key}_file are mutually exclusive; set only one of them"))
+            }
             (Some(text), None) => Ok(Some(text.as_bytes())),
             (None, Some(path)) => match files.get(path) {
                 Some(content) => Ok(Some(content)),
-                None => wrong(format!("{key}_file: {} was not read", path.display())),
+                None => invalid_config(format!("{key}_file: {} was not loaded", path.display())),
             },
             (None, None) => Ok(None),
         }

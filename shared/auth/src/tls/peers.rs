@@ -19,9 +19,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::certificates::names;
-use super::{Certificate, Key};
-use crate::error::{WebConfigError, wrong};
+use super::certificates::subject_alt_names;
+use super::{Certificate, PrivateKey};
+use crate::error::{WebConfigError, invalid_config};
 
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::web::peers";
@@ -34,16 +34,16 @@ const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
 
 /// The roles that a peer's certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Roles(pub(crate) Arc<[String]>);
+pub struct PeerRoles(pub(crate) Arc<[String]>);
 
-impl Roles {
+impl PeerRoles {
     /// Returns the roles named in the peer's leaf certificate, or `None` if it names none.
     #[must_use]
-    pub fn from_certificates(shown: Option<&[Certificate]>) -> Option<Self> {
-        let names = names(shown?.first()?);
+    pub fn from_certificates(presented: Option<&[Certificate]>) -> Option<Self> {
+        let names = subject_alt_names(presented?.first()?);
         let role = |name: &String| {
-            let (before, role) = name.strip_prefix(ROLE_URI.0)?.rsplit_once(ROLE_URI.1)?;
-            (!before.is_empty() && !role.contains('/')).then(|| role.to_owned())
+            let (prefix, role) = name.strip_prefix(ROLE_URI.0)?.rsplit_once(ROLE_URI.1)?;
+            (!prefix.is_empty() && !role.contains('/')).then(|| role.to_owned())
         };
         let roles: Vec<String> = names.iter().filter_map(role).collect();
         (!roles.is_empty()).then(|| Self(roles.into()))
@@ -55,7 +55,7 @@ impl Roles {
 pub struct PeerTls {
     connector: TlsConnector,
     /// This process's certificate chain, which peers verify against the trusted CAs.
-    own: Arc<Vec<Certificate>>,
+    chain: Arc<Vec<Certificate>>,
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
     /// Whether to fall back to plaintext for peers that do not use TLS yet.
@@ -79,45 +79,50 @@ pub enum PeerStream {
 
 impl PeerTls {
     pub(super) fn new(
-        own: (Vec<Certificate>, Key),
-        authorities: &[Certificate],
+        identity: (Vec<Certificate>, PrivateKey),
+        cas: &[Certificate],
         provider: &Arc<CryptoProvider>,
         is_optional: bool,
     ) -> Result<Self, rustls::Error> {
         let mut roots = RootCertStore::empty();
-        authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+        cas.iter().try_for_each(|ca| roots.add(ca.clone()))?;
         let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_safe_default_protocol_versions()?;
-        let (roots, chain) = (Arc::new(roots), Arc::new(own.0.clone()));
+        let (roots, chain) = (Arc::new(roots), Arc::new(identity.0.clone()));
         let builder = builder.with_root_certificates(Arc::clone(&roots));
-        let mut config = builder.with_client_auth_cert(own.0, own.1)?;
+        let mut config = builder.with_client_auth_cert(identity.0, identity.1)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         let connector = TlsConnector::from(Arc::new(config));
-        Ok(Self { connector, own: chain, roots, provider: Arc::clone(provider), is_optional })
+        Ok(Self { connector, chain: chain, roots, provider: Arc::clone(provider), is_optional })
     }
 
     /// Checks that peers would accept this process's certificate, both as a client and as a server.
-    pub(crate) fn check(&self) -> Result<(), WebConfigError> {
-        let Some((own, others)) = self.own.split_first() else {
-            return wrong("tls_server_config: cert is empty");
+    pub(crate) fn check_own_certificate(&self) -> Result<(), WebConfigError> {
+        let Some((leaf, intermediates)) = self.chain.split_first() else {
+            return invalid_config("tls_server_config: cert is empty");
         };
-        let refused = |role: &str, error: &dyn std::fmt::Display| {
-            WebConfigError(format!("tls_server_config: others would refuse cert from a {role}: {error}"))
+        let rejected = |role: &str, error: &dyn std::fmt::Display| {
+            WebConfigError(format!(
+                "tls_server_config: peers would reject cert as a {role} certificate: {error}"
+            ))
         };
         let (roots, provider) = (Arc::clone(&self.roots), Arc::clone(&self.provider));
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let clients = clients.build().map_err(|error| refused("client", &error))?;
-        let judged = clients.verify_client_cert(own, others, UnixTime::now());
-        judged.map_err(|error| refused("client", &error))?;
-        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        let servers = servers.map_err(|error| refused("server", &error))?;
-        let Some(name) = names(own).into_iter().find_map(|name| ServerName::try_from(name).ok()) else {
-            return wrong(
-                "tls_server_config: cert has no name or address by which others could call this process",
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let client_verifier = client_verifier.build().map_err(|error| rejected("client", &error))?;
+        let verified = client_verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
+        verified.map_err(|error| rejected("client", &error))?;
+        let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+        let server_verifier = server_verifier.map_err(|error| rejected("server", &error))?;
+        let Some(name) = subject_alt_names(leaf).into_iter().find_map(|name| ServerName::try_from(name).ok())
+        else {
+            return invalid_config(
+                "tls_server_config: cert has no DNS name or IP address in its subject alternative \
+                 names, so peers cannot verify this process",
             );
         };
-        let judged = servers.verify_server_cert(own, others, &name, &[], UnixTime::now());
-        judged.map(drop).map_err(|error| refused("server", &error))
+        let verified = server_verifier.verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now());
+        verified.map(drop).map_err(|error| rejected("server", &error))
     }
 
     /// Connects to `host` and `port`. The peer's certificate must be valid for `host`.
@@ -128,31 +133,34 @@ impl PeerTls {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let open = async || {
             let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-            let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
+            let mut last_error =
+                io::Error::new(io::ErrorKind::NotFound, format!("{host} does not resolve to any address"));
             for address in &addresses {
                 // Each address gets a share of the timeout, so that an unresponsive one leaves time for the
                 // others.
                 match timeout(CONNECT_TIMEOUT / addresses.len() as u32, TcpStream::connect(address)).await {
                     Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
-                    Ok(Err(error)) => failed = error,
+                    Ok(Err(error)) => last_error = error,
                     Err(_) => {
-                        failed =
-                            io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
+                        last_error = io::Error::new(
+                            io::ErrorKind::TimedOut,
+                            format!("timeout connecting to {address}"),
+                        );
                     }
                 }
             }
-            Err(failed)
+            Err(last_error)
         };
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         match self.connector.connect(name, open().await?).await {
             Ok(stream) => Ok(PeerStream::Tls(Box::new(stream))),
             Err(error) if self.is_optional => {
-                if !speaks_plain(&error) {
+                if !is_plaintext_peer(&error) {
                     tracing::warn!(
                         target: LOG_TARGET,
                         %error, host, port,
-                        "a process of the cluster is called without TLS, as a certificate is refused: mend that before \
-                         client_auth_type becomes RequireAndVerifyClientCert"
+                        "a certificate was rejected, falling back to plaintext for internal RPC; fix \
+                         this before setting client_auth_type to RequireAndVerifyClientCert"
                     );
                 }
                 Ok(PeerStream::Plain(open().await?))
@@ -163,7 +171,7 @@ impl PeerTls {
                     %error,
                     host,
                     port,
-                    "no TLS with another process of the cluster"
+                    "TLS handshake with a cluster peer failed"
                 );
                 Err(error)
             }
@@ -173,7 +181,7 @@ impl PeerTls {
 
 /// Returns whether the handshake failed because the peer does not use TLS, rather than because it was
 /// rejected.
-fn speaks_plain(error: &io::Error) -> bool {
+fn is_plaintext_peer(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))
 }

@@ -1,36 +1,36 @@
 //! The binary encoding of lists, and of raw samples and exemplars with their labels.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{Exemplar, Labels, Points, Sample, decode_samples, encode_samples};
+use tricord_model::{Exemplar, Labels, Sample, SeriesPoints, decode_samples, encode_samples};
 
 /// Writes the result type tag, the item count and the items.
-pub(super) fn list<T>(
+pub(super) fn write_list<T>(
     kind: u8,
     items: &[T],
     out: &mut Writer<'_>,
-    mut write: impl FnMut(&T, &mut Writer<'_>),
+    mut write_item: impl FnMut(&T, &mut Writer<'_>),
 ) {
     out.u8(kind);
     out.u64(items.len() as u64);
-    items.iter().for_each(|item| write(item, out));
+    items.iter().for_each(|item| write_item(item, out));
 }
 
 /// Reads the output of [`write_list`], after the caller has consumed the tag.
-pub(super) fn read<T>(
+pub(super) fn read_list<T>(
     input: &mut Reader<'_>,
-    mut one: impl FnMut(&mut Reader<'_>) -> Result<T, CodecError>,
+    mut read_item: impl FnMut(&mut Reader<'_>) -> Result<T, CodecError>,
 ) -> Result<Vec<T>, CodecError> {
     let count = input.count(1)?;
-    (0..count).map(|_| one(input)).collect()
+    (0..count).map(|_| read_item(input)).collect()
 }
 
-pub(super) fn encode_raw((labels, points): &(Labels, Points), out: &mut Writer<'_>) {
+pub(super) fn encode_raw((labels, points): &(Labels, SeriesPoints), out: &mut Writer<'_>) {
     labels.encode(out);
     let samples: Vec<Sample> = points.iter().collect();
     encode_samples(&samples, out);
 }
 
-pub(super) fn decode_raw(input: &mut Reader<'_>) -> Result<(Labels, Points), CodecError> {
+pub(super) fn decode_raw(input: &mut Reader<'_>) -> Result<(Labels, SeriesPoints), CodecError> {
     Ok((Labels::decode(input)?, decode_samples(input)?.into_iter().collect()))
 }
 

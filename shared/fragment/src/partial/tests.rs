@@ -8,15 +8,15 @@ use tricord_promql::value::ABSENT;
 use super::*;
 
 #[track_caller]
-fn check(body: PartialBody) {
-    let partial = Partial { truncated: true, ..Partial::of(body) };
-    same(&Partial::decode(&partial.encode().unwrap()).unwrap(), &partial);
+fn check_round_trip(body: PartialBody) {
+    let partial = Partial { truncated: true, ..Partial::new(body) };
+    assert_same(&Partial::decode(&partial.encode().unwrap()).unwrap(), &partial);
 }
 
 /// Compares the debug output. Aggregation states do not implement `PartialEq`, because different states can
 /// represent the same sum.
 #[track_caller]
-fn same(left: &Partial, right: &Partial) {
+fn assert_same(left: &Partial, right: &Partial) {
     assert_eq!(format!("{left:?}"), format!("{right:?}"));
 }
 
@@ -25,54 +25,63 @@ fn labels() -> Labels {
 }
 
 #[test]
-fn small_bodies_come_back() {
-    check(PartialBody::Names(vec!["a".into(), "b".into()]));
-    check(PartialBody::Series(vec![labels()]));
-    check(PartialBody::Raw(vec![(
+fn small_bodies_round_trip() {
+    check_round_trip(PartialBody::Names(vec!["a".into(), "b".into()]));
+    check_round_trip(PartialBody::Series(vec![labels()]));
+    check_round_trip(PartialBody::Raw(vec![(
         labels(),
         [Sample::float(5, 1.0), Sample::float(9, 2.0)].into_iter().collect(),
     )]));
-    check(PartialBody::Exemplars(vec![(labels(), vec![Exemplar { labels: labels(), t_ms: 1, value: 2.0 }])]));
-    check(PartialBody::Metadata(vec![("up".into(), MetricMetadata::default())]));
-    check(PartialBody::Traces(vec![TraceSummary { trace_id: [3; 16], ..TraceSummary::default() }]));
+    check_round_trip(PartialBody::Exemplars(vec![(
+        labels(),
+        vec![Exemplar { labels: labels(), t_ms: 1, value: 2.0 }],
+    )]));
+    check_round_trip(PartialBody::Metadata(vec![("up".into(), MetricMetadata::default())]));
+    check_round_trip(PartialBody::Traces(vec![TraceSummary {
+        trace_id: [3; 16],
+        ..TraceSummary::default()
+    }]));
 }
 
 #[test]
-fn columns_keep_histograms_and_compress() {
+fn columns_with_histograms_compress_and_round_trip() {
     let histogram = Arc::new(FloatHistogram { count: 4.0, ..FloatHistogram::default() });
-    let column = Column {
+    let column = SeriesColumn {
         labels: labels(),
         drop_name: true,
         floats: vec![1.5; 2000],
         histograms: vec![(7, histogram)],
     };
-    let partial = Partial::of(PartialBody::Columns(vec![column.clone()]));
+    let partial = Partial::new(PartialBody::Columns(vec![column.clone()]));
     let bytes = partial.encode().unwrap();
     assert!(bytes.len() < 4000, "{} bytes", bytes.len());
-    same(&Partial::decode(&bytes).unwrap(), &partial);
+    assert_same(&Partial::decode(&bytes).unwrap(), &partial);
 }
 
 #[test]
-fn absent_steps_keep_their_mark() {
-    let column = Column { labels: labels(), drop_name: false, floats: vec![ABSENT], histograms: vec![] };
-    let bytes = Partial::of(PartialBody::Columns(vec![column])).encode().unwrap();
-    let PartialBody::Columns(columns) = Partial::decode(&bytes).unwrap().body else { panic!("another kind") };
+fn preserves_absent_marker() {
+    let column =
+        SeriesColumn { labels: labels(), drop_name: false, floats: vec![ABSENT], histograms: vec![] };
+    let bytes = Partial::new(PartialBody::Columns(vec![column])).encode().unwrap();
+    let PartialBody::Columns(columns) = Partial::decode(&bytes).unwrap().body else {
+        panic!("expected columns")
+    };
     assert_eq!(columns[0].floats[0].to_bits(), ABSENT.to_bits());
 }
 
 #[test]
-fn every_cut_is_noticed() {
-    let bytes = Partial::of(PartialBody::Series(vec![labels(); 3])).encode().unwrap();
+fn rejects_truncated_partial() {
+    let bytes = Partial::new(PartialBody::Series(vec![labels(); 3])).encode().unwrap();
     for len in 0..bytes.len() {
-        assert!(Partial::decode(&bytes[..len]).is_err(), "cut at {len}");
+        assert!(Partial::decode(&bytes[..len]).is_err(), "truncated to {len} bytes");
     }
 }
 
 #[test]
-fn counts_that_are_zero_are_not_sent() {
+fn omits_zero_statistics() {
     let stats = FragmentStats { series: 1, samples: 240, micros: 90, ..FragmentStats::default() };
-    let partial = Partial { stats, ..Partial::of(PartialBody::Names(vec![])) };
+    let partial = Partial { stats, ..Partial::new(PartialBody::Names(vec![])) };
     let bytes = partial.encode().unwrap();
     assert!(bytes.len() < 64, "{} bytes", bytes.len());
-    same(&Partial::decode(&bytes).unwrap(), &partial);
+    assert_same(&Partial::decode(&bytes).unwrap(), &partial);
 }

@@ -20,7 +20,7 @@ use tokio_util::io::StreamReader;
 
 use super::RequestLineFilter;
 
-const CASES: u64 = 4_000;
+const CASE_COUNT: u64 = 4_000;
 
 /// Request targets before and after the filter. hyper accepts the first [`VALID_TARGET_COUNT`] unescaped.
 const TARGETS: [(&[u8], &[u8]); 8] = [
@@ -33,7 +33,7 @@ const TARGETS: [(&[u8], &[u8]); 8] = [
     (b"/?<\xc3\xa4>", b"/?%3C\xc3\xa4%3E"),
     (b"/?\xff\x7f", b"/?%FF%7F"),
 ];
-const VALID_TARGETS: usize = 5;
+const VALID_TARGET_COUNT: usize = 5;
 
 /// Body fragments that a filter with a framing bug would mistake for a request.
 const BODY_FRAGMENTS: [&[u8]; 6] = [
@@ -112,11 +112,11 @@ fn generate_requests(rng: &mut SmallRng, targets: &[(&[u8], &[u8])]) -> Vec<Gene
 
 /// Inserts, removes or replaces one byte.
 fn mutate(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let (at, byte) = (rng.random_range(0..bytes.len()), pick(rng, b"\r\n\t :\"+019\0"));
+    let (offset, byte) = (rng.random_range(0..bytes.len()), pick(rng, b"\r\n\t :\"+019\0"));
     match rng.random_range(0..3) {
-        0 => bytes.insert(at, byte),
-        1 => _ = bytes.remove(at),
-        _ => bytes[at] = byte,
+        0 => bytes.insert(offset, byte),
+        1 => _ = bytes.remove(offset),
+        _ => bytes[offset] = byte,
     }
 }
 
@@ -192,11 +192,11 @@ async fn parse_with_hyper(
 }
 
 #[tokio::test]
-async fn hyper_parses_an_accepted_stream_identically_with_the_filter() {
+async fn filter_preserves_parse_of_valid_streams() {
     let mut accepted = 0;
-    for seed in 0..CASES {
+    for seed in 0..CASE_COUNT {
         let rng = &mut SmallRng::seed_from_u64(seed);
-        let mut requests = generate_requests(rng, &TARGETS[..VALID_TARGETS]);
+        let mut requests = generate_requests(rng, &TARGETS[..VALID_TARGET_COUNT]);
         for request in &mut requests {
             if rng.random_bool(0.2) {
                 mutate(rng, &mut request.raw);
@@ -208,13 +208,13 @@ async fn hyper_parses_an_accepted_stream_identically_with_the_filter() {
         assert_eq!(actual, Some(expected), "seed {seed}: {reads:?}");
         accepted += 1;
     }
-    assert!(accepted > CASES / 3, "hyper accepted only {accepted} streams");
+    assert!(accepted > CASE_COUNT / 3, "hyper accepted only {accepted} streams");
 }
 
 #[tokio::test]
-async fn the_filter_changes_only_request_targets() {
+async fn filter_changes_only_request_targets() {
     let mut escaped_after_first = 0;
-    for seed in 0..CASES {
+    for seed in 0..CASE_COUNT {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let requests = generate_requests(rng, &TARGETS);
         let reads = split_into_reads(rng, &requests);
@@ -230,5 +230,5 @@ async fn the_filter_changes_only_request_targets() {
         }
         assert!(rest.is_empty(), "seed {seed}: {reads:?}");
     }
-    assert!(escaped_after_first > CASES / 10, "only {escaped_after_first} later requests were escaped");
+    assert!(escaped_after_first > CASE_COUNT / 10, "only {escaped_after_first} later requests were escaped");
 }

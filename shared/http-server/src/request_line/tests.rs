@@ -12,7 +12,7 @@ use crate::{bind, serve_http};
 
 /// Sends each input on one connection and waits until the received data ends with its expected suffix.
 /// Returns everything received.
-async fn talk(pieces: &[(&[u8], &str)]) -> String {
+async fn exchange(steps: &[(&[u8], &str)]) -> String {
     let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
     let address = listener.local_addr().unwrap();
     let echo =
@@ -24,23 +24,23 @@ async fn talk(pieces: &[(&[u8], &str)]) -> String {
         Authenticator::default(),
     ));
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let mut came = String::new();
-    for (piece, until) in pieces {
-        stream.write_all(piece).await.unwrap();
-        while !came.ends_with(until) {
+    let mut received = String::new();
+    for (input, expected_suffix) in steps {
+        stream.write_all(input).await.unwrap();
+        while !received.ends_with(expected_suffix) {
             let mut bytes = [0; 1024];
             let size = stream.read(&mut bytes).await.unwrap();
-            assert!(size > 0, "closed after {came}");
-            came.push_str(&String::from_utf8_lossy(&bytes[..size]));
+            assert!(size > 0, "closed after {received}");
+            received.push_str(&String::from_utf8_lossy(&bytes[..size]));
         }
     }
-    came
+    received
 }
 
 #[tokio::test]
-async fn quotes_in_a_url_are_read_on_every_request_of_a_connection() {
+async fn escapes_targets_throughout_keep_alive_connection() {
     let body = b"POST /?a<b> HTTP/1.1\r\nHost: x\r\nContent-Length: 24\r\n\r\nGET /?\"c\" HTTP/1.1\r\n\r\n..";
-    let came = talk(&[
+    let received = exchange(&[
         (b"GET /?match[]=up{job=\"old\"} HTTP/1.1\r\nHost: x\r\n\r\n", "=up{job=%22old%22}|>"),
         (body, "<a%3Cb%3E|GET /?\"c\" HTTP/1.1\r\n\r\n..>"),
         (b"GET /?\"d", ""),
@@ -55,37 +55,37 @@ async fn quotes_in_a_url_are_read_on_every_request_of_a_connection() {
         (b"GET /?after HTTP/1.1\r\nHost: x\r\n\r\n", "<after|>"),
     ])
     .await;
-    assert_eq!(came.matches("HTTP/1.1 200 OK").count(), 7, "{came}");
+    assert_eq!(received.matches("HTTP/1.1 200 OK").count(), 7, "{received}");
 }
 
 #[tokio::test]
-async fn lines_may_end_with_a_line_feed_alone() {
-    let came = talk(&[
+async fn accepts_bare_line_feeds() {
+    let received = exchange(&[
         (b"GET /?a HTTP/1.1\nHost: x\n\n", "<a|>"),
         (b"POST /?\"b\" HTTP/1.1\nHost: x\nContent-Length: 2\n\n\n\n", "<%22b%22|\n\n>"),
         (b"GET /?c HTTP/1.1\nHost: x\n\r\n", "<c|>"),
     ])
     .await;
-    assert_eq!(came.matches("HTTP/1.1 200 OK").count(), 3, "{came}");
+    assert_eq!(received.matches("HTTP/1.1 200 OK").count(), 3, "{received}");
 }
 
 #[tokio::test]
-async fn a_space_in_a_url_is_refused_with_words() {
-    let came = talk(&[(b"GET /?query=a b HTTP/1.1\r\nHost: x\r\n\r\n", "}")]).await;
-    assert!(came.starts_with("HTTP/1.1 400") && came.contains("%20"), "{came}");
-    assert_eq!(came.matches("HTTP/1.1").count(), 1, "{came}");
+async fn rejects_space_in_url_with_explanation() {
+    let received = exchange(&[(b"GET /?query=a b HTTP/1.1\r\nHost: x\r\n\r\n", "}")]).await;
+    assert!(received.starts_with("HTTP/1.1 400") && received.contains("%20"), "{received}");
+    assert_eq!(received.matches("HTTP/1.1").count(), 1, "{received}");
 }
 
 #[test]
-fn where_a_length_does_not_tell_nothing_is_touched() {
-    let untouched = Head::Unchanged(ParserState::Passthrough);
-    assert_eq!(parse_head(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), untouched);
-    assert_eq!(parse_head(b"\x16\x03\x01"), untouched);
-    assert_eq!(parse_head(&vec![b'A'; MAX_HEAD_BYTES + 1]), untouched);
-    assert_eq!(parse_head(b"GET / HTTP/1.1\r\nHost"), Head::Partial);
+fn passes_through_if_framing_is_ambiguous() {
+    let passthrough = ParsedHead::Unchanged(ParserState::Passthrough);
+    assert_eq!(parse_head(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), passthrough);
+    assert_eq!(parse_head(b"\x16\x03\x01"), passthrough);
+    assert_eq!(parse_head(&vec![b'A'; MAX_HEAD_BYTES + 1]), passthrough);
+    assert_eq!(parse_head(b"GET / HTTP/1.1\r\nHost"), ParsedHead::Partial);
     let head = |lines: &str| parse_head(format!("POST / HTTP/1.1\r\n{lines}\r\n\r\nab").as_bytes());
-    assert_eq!(head("content-length: 5"), Head::Unchanged(ParserState::Body(3)));
-    assert_eq!(head("Content-Length: 2"), Head::Unchanged(ParserState::Head));
+    assert_eq!(head("content-length: 5"), ParsedHead::Unchanged(ParserState::Body(3)));
+    assert_eq!(head("Content-Length: 2"), ParsedHead::Unchanged(ParserState::Head));
     for lines in [
         "a: b",
         "Content-Length: 1",
@@ -93,6 +93,6 @@ fn where_a_length_does_not_tell_nothing_is_touched() {
         "Expect: 100-continue",
         "Content-Length: +2",
     ] {
-        assert_eq!(head(lines), untouched, "{lines}");
+        assert_eq!(head(lines), passthrough, "{lines}");
     }
 }

@@ -19,7 +19,7 @@ use super::idle_timeout::ActiveRequestGuard;
 use super::wrong_protocol::is_grpc;
 
 /// Draining stops after this many bytes or after [`DRAIN_TIMEOUT`].
-const MAX_BYTES: usize = 256 << 20;
+const MAX_DRAIN_BYTES: usize = 256 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request body that is drained in the background if it is dropped before its end.
@@ -29,56 +29,56 @@ pub(super) struct DrainOnDropBody {
     /// Other HTTP/2 bodies are drained, because curl discards the response if the stream is reset.
     is_grpc: bool,
     /// Whether the client waits for `100 Continue`. Such a client sees the response without any draining.
-    is_held_back: bool,
-    busy: Option<ActiveRequestGuard>,
+    expects_continue: bool,
+    guard: Option<ActiveRequestGuard>,
     /// The timeout for the next frame. `None` for gRPC, whose streams may be idle.
-    patience: Option<Duration>,
+    frame_timeout: Option<Duration>,
     /// The timer that runs while the next frame is pending.
-    silence: Option<Pin<Box<Sleep>>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Wraps the request body so that it is drained on drop and fails if a frame takes longer than
 /// `frame_timeout`.
-pub(super) fn watched(
+pub(super) fn wrap_request(
     request: Request<Incoming>,
-    busy: ActiveRequestGuard,
-    patience: Duration,
+    guard: ActiveRequestGuard,
+    frame_timeout: Duration,
 ) -> Request<DrainOnDropBody> {
     let is_grpc = is_grpc(request.headers());
-    let is_held_back = request.headers().contains_key(header::EXPECT);
-    let patience = (!is_grpc).then_some(patience);
+    let expects_continue = request.headers().contains_key(header::EXPECT);
+    let frame_timeout = (!is_grpc).then_some(frame_timeout);
     request.map(|body| DrainOnDropBody {
         body: Some(body),
         is_grpc,
-        is_held_back,
-        busy: Some(busy),
-        patience,
-        silence: None,
+        expects_continue,
+        guard: Some(guard),
+        frame_timeout,
+        timer: None,
     })
 }
 
 impl Drop for DrainOnDropBody {
     fn drop(&mut self) {
-        let is_coming = !self.is_grpc && !self.is_held_back;
-        let rest = self.body.take().filter(|body| is_coming && !body.is_end_stream());
+        let should_drain = !self.is_grpc && !self.expects_continue;
+        let rest = self.body.take().filter(|body| should_drain && !body.is_end_stream());
         if let (Some(rest), Ok(runtime)) = (rest, Handle::try_current()) {
-            runtime.spawn(discard(rest, self.busy.take()));
+            runtime.spawn(drain(rest, self.guard.take()));
         }
     }
 }
 
-async fn discard(mut body: Incoming, _busy: Option<ActiveRequestGuard>) {
-    let mut left = MAX_BYTES;
-    let all = async {
+async fn drain(mut body: Incoming, _guard: Option<ActiveRequestGuard>) {
+    let mut remaining = MAX_DRAIN_BYTES;
+    let read_to_end = async {
         while let Some(Ok(frame)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-            if left == 0 {
+            remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+            if remaining == 0 {
                 return;
             }
         }
     };
     // The connection is closed if the client has not finished by then.
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, read_to_end).await;
 }
 
 impl HttpBody for DrainOnDropBody {
@@ -91,14 +91,14 @@ impl HttpBody for DrainOnDropBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
-            let Some(patience) = self.patience else { return Poll::Pending };
-            ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(patience))).as_mut().poll(cx));
+            let Some(frame_timeout) = self.frame_timeout else { return Poll::Pending };
+            ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(frame_timeout))).as_mut().poll(cx));
             self.body = None;
-            return Poll::Ready(Some(Err("nothing more of the body came".into())));
+            return Poll::Ready(Some(Err("timed out reading the request body".into())));
         };
-        self.silence = None;
+        self.timer = None;
         match frame {
-            Some(Ok(_)) => self.is_held_back = false,
+            Some(Ok(_)) => self.expects_continue = false,
             _ => self.body = None,
         }
         Poll::Ready(frame.map(|frame| frame.map_err(BoxError::from)))
@@ -125,7 +125,7 @@ mod tests {
     use crate::{bind, serve_http};
 
     #[tokio::test]
-    async fn who_sends_much_to_a_wrong_path_reads_so() {
+    async fn client_reads_early_error_after_sending_large_body() {
         let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", post(async |body: String| format!("<{}>", body.len())));
@@ -136,15 +136,15 @@ mod tests {
             let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len());
             stream.write_all(head.as_bytes()).await.unwrap();
             stream.write_all(&body).await.unwrap();
-            let mut answer = vec![0; 4096];
-            let size = stream.read(&mut answer).await.unwrap();
-            let answer = String::from_utf8_lossy(&answer[..size]).into_owned();
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
+            let mut response = vec![0; 4096];
+            let size = stream.read(&mut response).await.unwrap();
+            let response = String::from_utf8_lossy(&response[..size]).into_owned();
+            assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
         }
     }
 
     #[tokio::test]
-    async fn no_answer_by_http2_is_taken_back() {
+    async fn early_http2_response_does_not_reset_stream() {
         let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         tokio::spawn(serve_http(listener, Router::new(), Shutdown::new(), Authenticator::default()));
@@ -153,8 +153,8 @@ mod tests {
             [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
         };
         let (data, headers, reset, settings, ping) = (0, 1, 3, 4, 6);
-        let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
-        stream.write_all(&begin).await.unwrap();
+        let preface = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
+        stream.write_all(&preface).await.unwrap();
         // The headers of `POST http://x/`. The body follows later.
         stream.write_all(&frame(headers, 0x4, 1, b"\x83\x86\x84\x41\x01x")).await.unwrap();
         loop {
@@ -163,7 +163,7 @@ mod tests {
             let mut payload = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
             stream.read_exact(&mut payload).await.unwrap();
             let (kind, is_last) = (head[3], head[4] & 1 == 1);
-            assert_ne!(kind, reset, "curl shows no answer then");
+            assert_ne!(kind, reset, "curl discards the response if the stream is reset");
             if is_last && kind == ping {
                 break;
             }

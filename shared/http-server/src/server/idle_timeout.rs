@@ -20,14 +20,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 use super::service::ConnectionService;
-use super::tls_accept::TLS;
+use super::tls_accept::TLS_HANDSHAKE_BYTE;
 use super::{ServerLimits, drain_body};
 
 /// The start of the HTTP/2 preface. No HTTP/1 method starts with it.
-const HTTP2: &[u8] = b"PRI";
+const HTTP2_PREFACE_START: &[u8] = b"PRI";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ConnectionPhase {
     /// Waiting for the first byte of a request.
     Idle,
     /// Waiting for the rest of the request head.
@@ -48,20 +48,20 @@ pub(super) enum TimeoutKind {
 }
 
 #[derive(Debug)]
-struct State {
-    phase: Phase,
+struct ConnectionState {
+    phase: ConnectionPhase,
     since: Instant,
     /// The number of live [`ActiveRequestGuard`]s.
-    busy: usize,
+    active_guards: usize,
     /// The number of [`HTTP2_PREFACE_START`] bytes received so far, or `None` after any other input.
-    preface: Option<usize>,
+    preface_len: Option<usize>,
     /// Called if the first byte starts a TLS handshake.
-    speaks_tls: Option<fn()>,
+    on_tls_handshake: Option<fn()>,
 }
 
 /// The phase of one connection, shared by its socket, its service and its timeout check.
 #[derive(Clone, Debug)]
-pub(super) struct IdleTracker(Arc<Mutex<State>>);
+pub(super) struct IdleTracker(Arc<Mutex<ConnectionState>>);
 
 /// Held by a request body or a response. The connection is not idle while a guard exists.
 #[derive(Debug)]
@@ -70,17 +70,17 @@ pub(super) struct ActiveRequestGuard(IdleTracker);
 impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
-        state.busy -= 1;
-        if state.busy == 0 {
-            state.enter(Phase::Idle);
+        state.active_guards -= 1;
+        if state.active_guards == 0 {
+            state.enter(ConnectionPhase::Idle);
         }
     }
 }
 
-impl State {
-    fn enter(&mut self, phase: Phase) {
+impl ConnectionState {
+    fn enter(&mut self, phase: ConnectionPhase) {
         self.since = Instant::now();
-        if self.phase != Phase::Http2 {
+        if self.phase != ConnectionPhase::Http2 {
             self.phase = phase;
         }
     }
@@ -89,46 +89,56 @@ impl State {
 impl IdleTracker {
     /// Creates the tracker for a new connection. `on_tls_handshake` is called if the client starts a TLS
     /// handshake.
-    pub(super) fn new(speaks_tls: fn()) -> Self {
-        let (phase, since, speaks_tls) = (Phase::Idle, Instant::now(), Some(speaks_tls));
-        Self(Arc::new(Mutex::new(State { phase, since, busy: 0, preface: Some(0), speaks_tls })))
+    pub(super) fn new(on_tls_handshake: fn()) -> Self {
+        let (phase, since, on_tls_handshake) =
+            (ConnectionPhase::Idle, Instant::now(), Some(on_tls_handshake));
+        Self(Arc::new(Mutex::new(ConnectionState {
+            phase,
+            since,
+            active_guards: 0,
+            preface_len: Some(0),
+            on_tls_handshake,
+        })))
     }
 
-    fn begin(&self) -> ActiveRequestGuard {
+    fn begin_request(&self) -> ActiveRequestGuard {
         let mut state = self.0.lock();
-        state.busy += 1;
-        state.enter(Phase::Active);
+        state.active_guards += 1;
+        state.enter(ConnectionPhase::Active);
         ActiveRequestGuard(self.clone())
     }
 
-    fn read(&self, bytes: &[u8]) {
+    fn record_read(&self, bytes: &[u8]) {
         let Some(first) = bytes.first() else { return };
         let mut state = self.0.lock();
-        if let Some(tell) = state.speaks_tls.take()
-            && *first == TLS
+        if let Some(callback) = state.on_tls_handshake.take()
+            && *first == TLS_HANDSHAKE_BYTE
         {
-            tell();
+            callback();
         }
-        if let Some(come) = state.preface {
-            let expected = &HTTP2[come..];
-            let same = expected.iter().zip(bytes).take_while(|(expected, byte)| expected == byte).count();
-            if same == expected.len() {
-                state.phase = Phase::Http2;
+        if let Some(received) = state.preface_len {
+            let expected = &HTTP2_PREFACE_START[received..];
+            let matched = expected.iter().zip(bytes).take_while(|(expected, byte)| expected == byte).count();
+            if matched == expected.len() {
+                state.phase = ConnectionPhase::Http2;
             }
-            state.preface = (same == bytes.len() && same < expected.len()).then_some(come + same);
+            state.preface_len =
+                (matched == bytes.len() && matched < expected.len()).then_some(received + matched);
         }
-        if state.phase == Phase::Idle {
-            state.enter(Phase::Head);
+        if state.phase == ConnectionPhase::Idle {
+            state.enter(ConnectionPhase::Head);
         }
     }
 
-    fn overdue(&self, now: Instant, limits: &ServerLimits, is_full: bool) -> Option<TimeoutKind> {
+    fn expired_timeout(&self, now: Instant, limits: &ServerLimits, is_full: bool) -> Option<TimeoutKind> {
         let state = self.0.lock();
-        let passed = now.saturating_duration_since(state.since);
+        let elapsed = now.saturating_duration_since(state.since);
         match state.phase {
-            Phase::Idle if passed >= limits.idle_timeout => Some(TimeoutKind::Idle),
-            Phase::Head if passed >= limits.header_timeout => Some(TimeoutKind::Head),
-            Phase::Idle | Phase::Http2 if is_full && state.busy == 0 && passed >= limits.header_timeout => {
+            ConnectionPhase::Idle if elapsed >= limits.idle_timeout => Some(TimeoutKind::Idle),
+            ConnectionPhase::Head if elapsed >= limits.header_timeout => Some(TimeoutKind::Head),
+            ConnectionPhase::Idle | ConnectionPhase::Http2
+                if is_full && state.active_guards == 0 && elapsed >= limits.header_timeout =>
+            {
                 Some(TimeoutKind::Idle)
             }
             _ => None,
@@ -138,19 +148,23 @@ impl IdleTracker {
     /// Completes when a timeout expires. The idle timeout is shorter while `is_full` reports that few
     /// connection slots are free. Polls every `header_timeout`, which is cheaper than resetting a timer for
     /// each request.
-    pub(super) async fn too_long(&self, limits: &ServerLimits, is_full: impl Fn() -> bool) -> TimeoutKind {
+    pub(super) async fn wait_for_timeout(
+        &self,
+        limits: &ServerLimits,
+        is_full: impl Fn() -> bool,
+    ) -> TimeoutKind {
         loop {
             tokio::time::sleep(limits.header_timeout.min(limits.idle_timeout)).await;
-            if let Some(overdue) = self.overdue(Instant::now(), limits, is_full()) {
-                return overdue;
+            if let Some(kind) = self.expired_timeout(Instant::now(), limits, is_full()) {
+                return kind;
             }
         }
     }
 
     /// Wraps `service` in a hyper service that records when requests are active.
-    pub(super) fn observe(
+    pub(super) fn wrap_service(
         &self,
-        answering: ConnectionService,
+        service: ConnectionService,
         body_timeout: Duration,
     ) -> impl HttpService<
         Request<Incoming>,
@@ -159,11 +173,12 @@ impl IdleTracker {
         Future: Send + 'static,
     > + Send
     + 'static {
-        let (waiting, answering) = (self.clone(), Arc::new(answering));
+        let (tracker, service) = (self.clone(), Arc::new(service));
         service_fn(move |request: Request<Incoming>| {
-            let (busy, answering) = (waiting.begin(), Arc::clone(&answering));
-            let request = drain_body::watched(request, waiting.begin(), body_timeout).map(Body::new);
-            async move { Ok(answering.answer(request).await.map(|body| TrackedBody { body, _busy: busy })) }
+            let (guard, service) = (tracker.begin_request(), Arc::clone(&service));
+            let request =
+                drain_body::wrap_request(request, tracker.begin_request(), body_timeout).map(Body::new);
+            async move { Ok(service.handle(request).await.map(|body| TrackedBody { body, _guard: guard })) }
         })
     }
 }
@@ -171,7 +186,7 @@ impl IdleTracker {
 /// A response body that keeps the connection active until it is dropped.
 pub(super) struct TrackedBody {
     body: Body,
-    _busy: ActiveRequestGuard,
+    _guard: ActiveRequestGuard,
 }
 
 impl HttpBody for TrackedBody {
@@ -195,25 +210,25 @@ impl HttpBody for TrackedBody {
 }
 
 /// A socket that reports received bytes to its [`IdleTracker`].
-pub(super) struct Socket<S> {
+pub(super) struct TrackedSocket<S> {
     pub(super) stream: S,
-    pub(super) waiting: IdleTracker,
+    pub(super) tracker: IdleTracker,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TrackedSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.waiting.read(&buffer.filled()[before..]);
-        read
+        let start = buffer.filled().len();
+        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.tracker.record_read(&buffer.filled()[start..]);
+        result
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedSocket<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -247,42 +262,42 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 mod tests {
     use super::*;
 
-    fn after(reads: &[&[u8]]) -> Phase {
-        let waiting = IdleTracker::new(|| ());
-        reads.iter().for_each(|bytes| waiting.read(bytes));
-        waiting.0.lock().phase
+    fn phase_after(reads: &[&[u8]]) -> ConnectionPhase {
+        let tracker = IdleTracker::new(|| ());
+        reads.iter().for_each(|bytes| tracker.record_read(bytes));
+        tracker.0.lock().phase
     }
 
     #[test]
-    fn versions_are_told_apart_by_their_first_bytes() {
-        assert_eq!(after(&[]), Phase::Idle);
-        assert_eq!(after(&[b""]), Phase::Idle);
-        assert_eq!(after(&[b"POST / HTTP/1.1\r\n"]), Phase::Head);
-        assert_eq!(after(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"]), Phase::Http2);
-        assert_eq!(after(&[b"P", b"R", b"I *"]), Phase::Http2);
-        assert_eq!(after(&[b"P", b"OST / HTTP/1.1\r\n", b"PRI"]), Phase::Head);
+    fn detects_http_version_from_first_bytes() {
+        assert_eq!(phase_after(&[]), ConnectionPhase::Idle);
+        assert_eq!(phase_after(&[b""]), ConnectionPhase::Idle);
+        assert_eq!(phase_after(&[b"POST / HTTP/1.1\r\n"]), ConnectionPhase::Head);
+        assert_eq!(phase_after(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"]), ConnectionPhase::Http2);
+        assert_eq!(phase_after(&[b"P", b"R", b"I *"]), ConnectionPhase::Http2);
+        assert_eq!(phase_after(&[b"P", b"OST / HTTP/1.1\r\n", b"PRI"]), ConnectionPhase::Head);
     }
 
     #[test]
-    fn each_wait_has_its_own_end() {
+    fn each_phase_has_its_own_timeout() {
         let limits = ServerLimits {
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(600),
             ..ServerLimits::default()
         };
-        let waiting = IdleTracker::new(|| ());
-        let at = |seconds, is_full| {
-            waiting.overdue(Instant::now() + Duration::from_secs(seconds), &limits, is_full)
+        let tracker = IdleTracker::new(|| ());
+        let timeout_at = |seconds, is_full| {
+            tracker.expired_timeout(Instant::now() + Duration::from_secs(seconds), &limits, is_full)
         };
-        let after = |seconds| at(seconds, false);
+        let after = |seconds| timeout_at(seconds, false);
         assert_eq!([after(500), after(601)], [None, Some(TimeoutKind::Idle)]);
-        assert_eq!([at(5, true), at(11, true)], [None, Some(TimeoutKind::Idle)]);
-        waiting.read(b"GET /");
+        assert_eq!([timeout_at(5, true), timeout_at(11, true)], [None, Some(TimeoutKind::Idle)]);
+        tracker.record_read(b"GET /");
         assert_eq!([after(5), after(11)], [None, Some(TimeoutKind::Head)]);
         // No timeout applies while the response or the rest of the request body is pending.
-        let (answer, body) = (waiting.begin(), waiting.begin());
-        assert_eq!([after(10_000), at(10_000, true)], [None, None]);
-        drop(answer);
+        let (response, body) = (tracker.begin_request(), tracker.begin_request());
+        assert_eq!([after(10_000), timeout_at(10_000, true)], [None, None]);
+        drop(response);
         assert_eq!(after(10_000), None);
         drop(body);
         assert_eq!([after(500), after(601)], [None, Some(TimeoutKind::Idle)]);

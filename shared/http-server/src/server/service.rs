@@ -12,7 +12,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use futures::FutureExt;
 use tower::ServiceExt;
-use tricord_auth::{Authenticator, Roles};
+use tricord_auth::{Authenticator, PeerRoles};
 
 use super::wrong_protocol::is_grpc;
 
@@ -20,10 +20,10 @@ use super::wrong_protocol::is_grpc;
 const LOG_TARGET: &str = "tricord_runtime::server::answering";
 
 /// Returns the current router.
-pub(super) type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
+pub(super) type RouterProvider = Arc<dyn Fn() -> Router + Send + Sync>;
 
 /// Wraps a router that never changes.
-pub(super) fn fixed(router: Router) -> Routes {
+pub(super) fn fixed_routes(router: Router) -> RouterProvider {
     // A router without its state rebuilds the layers around a handler for every request.
     let router: Router = router.with_state(());
     Arc::new(move || router.clone())
@@ -32,34 +32,34 @@ pub(super) fn fixed(router: Router) -> Routes {
 /// Handles the requests of one connection.
 #[derive(Clone)]
 pub(super) struct ConnectionService {
-    pub(super) routes: Routes,
-    pub(super) web: Authenticator,
+    pub(super) routes: RouterProvider,
+    pub(super) authenticator: Authenticator,
     pub(super) is_grpc: bool,
     /// The roles in the client's certificate.
-    pub(super) roles: Option<Roles>,
+    pub(super) roles: Option<PeerRoles>,
 }
 
 impl ConnectionService {
     /// Authenticates and routes a request. A panic in the handler becomes an error response.
-    pub(super) async fn answer(&self, mut request: Request) -> Response {
+    pub(super) async fn handle(&self, mut request: Request) -> Response {
         if let Some(roles) = &self.roles {
             request.extensions_mut().insert(roles.clone());
         }
-        let routed = |request| {
-            AssertUnwindSafe((self.routes)().oneshot(request)).catch_unwind().map(|ended| match ended {
+        let route = |request| {
+            AssertUnwindSafe((self.routes)().oneshot(request)).catch_unwind().map(|result| match result {
                 Ok(Ok(response)) => response,
-                Err(panic) if self.is_grpc => grpc_panic(&*panic),
-                Err(panic) => http_panic(&*panic),
+                Err(panic) if self.is_grpc => grpc_panic_response(&*panic),
+                Err(panic) => http_panic_response(&*panic),
             })
         };
         let is_grpc = is_grpc(request.headers());
-        self.web.guarded(request, is_grpc, routed).await
+        self.authenticator.handle_request(request, is_grpc, route).await
     }
 }
 
 /// Returns the message of a panic.
 #[must_use]
-pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic
         .downcast_ref::<String>()
         .map(String::as_str)
@@ -67,8 +67,8 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("?")
 }
 
-fn http_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a request handler panicked");
+fn http_panic_response(panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(target: LOG_TARGET, panic = panic_message(panic), "a request handler panicked");
     let body = r#"{"status":"error","errorType":"internal","error":"internal error: this is a bug, see the server's log"}"#;
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
@@ -76,8 +76,8 @@ fn http_panic(panic: &(dyn Any + Send)) -> Response {
     response
 }
 
-fn grpc_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a gRPC handler panicked");
+fn grpc_panic_response(panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(target: LOG_TARGET, panic = panic_message(panic), "a gRPC handler panicked");
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

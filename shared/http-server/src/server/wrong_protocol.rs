@@ -10,31 +10,31 @@ use axum::response::{IntoResponse, Response};
 #[must_use]
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes());
-    content_type.is_some_and(|given| {
-        given.get(..16).is_some_and(|start| start.eq_ignore_ascii_case(b"application/grpc"))
+    content_type.is_some_and(|value| {
+        value.get(..16).is_some_and(|start| start.eq_ignore_ascii_case(b"application/grpc"))
     })
 }
 
 /// Returns the response for a non-gRPC request on a gRPC-only port.
 #[must_use]
-pub fn grpc_only() -> Response {
-    let text = "this port takes gRPC alone: OTLP over HTTP goes to --otlp-http-listen (port 4318 by default), queries and \
-                remote write go to --http-listen (7300)\n";
-    (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response()
+pub fn grpc_only_response() -> Response {
+    let message = "this port accepts only gRPC; send OTLP over HTTP to --otlp-http-listen (port 4318 by default), \
+         and queries and remote write to --http-listen (7300)\n";
+    (StatusCode::UNSUPPORTED_MEDIA_TYPE, message).into_response()
 }
 
 /// Returns an `UNIMPLEMENTED` gRPC response with the given message.
 #[must_use]
-pub fn grpc_unimplemented(text: impl Into<String>) -> Response {
-    tonic::Status::unimplemented(text).into_http::<Body>()
+pub fn grpc_unimplemented_response(message: impl Into<String>) -> Response {
+    tonic::Status::unimplemented(message).into_http::<Body>()
 }
 
 /// Handles unknown paths on a gRPC port.
-pub(super) async fn no_service(OriginalUri(uri): OriginalUri, headers: HeaderMap) -> Response {
+pub(super) async fn handle_unknown_path(OriginalUri(uri): OriginalUri, headers: HeaderMap) -> Response {
     if is_grpc(&headers) {
-        grpc_unimplemented(format!("there is no {} at this port", uri.path()))
+        grpc_unimplemented_response(format!("this port does not serve the gRPC method {}", uri.path()))
     } else {
-        grpc_only()
+        grpc_only_response()
     }
 }
 
@@ -47,8 +47,8 @@ mod tests {
 
     use super::*;
 
-    async fn ask(content_type: &str) -> (StatusCode, HeaderMap, String) {
-        let router = Routes::default().into_axum_router().fallback(no_service);
+    async fn send_request(content_type: &str) -> (StatusCode, HeaderMap, String) {
+        let router = Routes::default().into_axum_router().fallback(handle_unknown_path);
         let request = Request::post("/v1/traces").header("content-type", content_type);
         let (parts, body) =
             router.oneshot(request.body(Body::from("{}")).unwrap()).await.unwrap().into_parts();
@@ -57,10 +57,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_hears_of_it_in_its_own_way() {
-        let (status, _, text) = ask("application/json").await;
+    async fn unknown_path_error_uses_client_protocol() {
+        let (status, _, text) = send_request("application/json").await;
         assert!(status == StatusCode::UNSUPPORTED_MEDIA_TYPE && text.contains("4318"), "{status} {text}");
-        let (status, headers, _) = ask("application/grpc+proto").await;
+        let (status, headers, _) = send_request("application/grpc+proto").await;
         assert_eq!((status, &headers["grpc-status"]), (StatusCode::OK, &"12".parse().unwrap()));
         assert!(headers["grpc-message"].to_str().unwrap().contains("v1"));
     }

@@ -3,37 +3,42 @@
 use std::collections::BTreeMap;
 
 use tricord_promql::aggregate::{ExactSum, Moments};
-use tricord_series::{Ranking, StepGrid};
+use tricord_series::{RankOrder, StepGrid};
 
-use super::{Labels, Series};
+use super::{LabelPairs, MetricSeries};
 use crate::ast::{VectorAggregation, VectorOp};
 
 /// A timestamp, the index of the series and the value.
-type Entry = (i64, usize, f64);
+type GroupSample = (i64, usize, f64);
 
 /// Aggregates `series`, which must be sorted by labels. The result is also sorted by labels, except for
 /// `sort` and `sort_desc`.
-pub(super) fn aggregate(agg: &VectorAggregation, steps: StepGrid, series: Vec<Series>) -> Vec<Series> {
+pub(super) fn aggregate(
+    agg: &VectorAggregation,
+    steps: StepGrid,
+    series: Vec<MetricSeries>,
+) -> Vec<MetricSeries> {
     match agg.op {
-        VectorOp::Sort | VectorOp::SortDesc => sort(series, agg.op, steps),
-        VectorOp::Topk | VectorOp::ApproxTopk | VectorOp::Bottomk => select(agg, series),
+        VectorOp::Sort | VectorOp::SortDesc => sort_by_value(series, agg.op, steps),
+        VectorOp::Topk | VectorOp::ApproxTopk | VectorOp::Bottomk => select_top_k(agg, series),
         _ => {
-            let fold = |(labels, entries): (Labels, Vec<Entry>)| {
+            let reduce_group = |(labels, entries): (LabelPairs, Vec<GroupSample>)| {
                 let steps = entries.chunk_by(|a, b| a.0 == b.0);
-                Series { labels, points: steps.map(|step| (step[0].0, reduce(agg.op, step))).collect() }
+                MetricSeries { labels, points: steps.map(|step| (step[0].0, reduce(agg.op, step))).collect() }
             };
-            groups(agg, &series).into_iter().map(fold).collect()
+            group_samples(agg, &series).into_iter().map(reduce_group).collect()
         }
     }
 }
 
 /// Returns the samples of each group, ordered by time and then by series index.
-fn groups(agg: &VectorAggregation, series: &[Series]) -> BTreeMap<Labels, Vec<Entry>> {
-    let mut groups: BTreeMap<Labels, Vec<Entry>> = BTreeMap::new();
-    for (place, one) in series.iter().enumerate() {
-        let keeps = |name: &str| agg.grouping.as_ref().is_some_and(|grouping| grouping.keeps(name));
-        let labels = one.labels.iter().filter(|(name, _)| keeps(name)).cloned().collect();
-        let entries = one.points.iter().map(|(time, value)| (*time, place, *value));
+fn group_samples(agg: &VectorAggregation, series: &[MetricSeries]) -> BTreeMap<LabelPairs, Vec<GroupSample>> {
+    let mut groups: BTreeMap<LabelPairs, Vec<GroupSample>> = BTreeMap::new();
+    for (series_index, member) in series.iter().enumerate() {
+        let is_grouping_label =
+            |name: &str| agg.grouping.as_ref().is_some_and(|grouping| grouping.retains_label(name));
+        let labels = member.labels.iter().filter(|(name, _)| is_grouping_label(name)).cloned().collect();
+        let entries = member.points.iter().map(|(time, value)| (*time, series_index, *value));
         groups.entry(labels).or_default().extend(entries);
     }
     // This sort is stable, and fast for input that consists of sorted runs.
@@ -41,7 +46,7 @@ fn groups(agg: &VectorAggregation, series: &[Series]) -> BTreeMap<Labels, Vec<En
     groups
 }
 
-fn reduce(op: VectorOp, step: &[Entry]) -> f64 {
+fn reduce(op: VectorOp, step: &[GroupSample]) -> f64 {
     let values = step.iter().map(|(.., value)| *value);
     let moments = || {
         let mut moments = Moments::default();
@@ -58,7 +63,7 @@ fn reduce(op: VectorOp, step: &[Entry]) -> f64 {
         VectorOp::Avg => sum().mean(step.len() as u64),
         VectorOp::Min => values.reduce(f64::min).unwrap_or(f64::NAN),
         VectorOp::Max => values.reduce(f64::max).unwrap_or(f64::NAN),
-        VectorOp::Stddev => moments().deviation(),
+        VectorOp::Stddev => moments().std_dev(),
         VectorOp::Stdvar => moments().variance(),
         _ => step.len() as f64,
     }
@@ -66,26 +71,28 @@ fn reduce(op: VectorOp, step: &[Entry]) -> f64 {
 
 /// Keeps the top or bottom k series of each group at each step. Ties go to the series whose labels sort
 /// first.
-fn select(agg: &VectorAggregation, mut series: Vec<Series>) -> Vec<Series> {
-    let wanted = agg.param.map_or(0, |wanted| usize::try_from(wanted).unwrap_or(usize::MAX));
-    let ranking = Ranking { descending: agg.op != VectorOp::Bottomk, signed_zeros: true };
-    let mut kept: Vec<Vec<(i64, f64)>> = vec![Vec::new(); series.len()];
-    for mut entries in groups(agg, &series).into_values() {
+fn select_top_k(agg: &VectorAggregation, mut series: Vec<MetricSeries>) -> Vec<MetricSeries> {
+    let k = agg.param.map_or(0, |k| usize::try_from(k).unwrap_or(usize::MAX));
+    let ranking = RankOrder { descending: agg.op != VectorOp::Bottomk, signed_zeros: true };
+    let mut selected_points: Vec<Vec<(i64, f64)>> = vec![Vec::new(); series.len()];
+    for mut entries in group_samples(agg, &series).into_values() {
         for step in entries.chunk_by_mut(|a, b| a.0 == b.0) {
-            let (selected, _) = ranking.split_top_k(step, wanted, |entry| entry.2, |a, b| a.1.cmp(&b.1));
-            selected.iter().for_each(|(time, place, value)| kept[*place].push((*time, *value)));
+            let (selected, _) = ranking.split_top_k(step, k, |entry| entry.2, |a, b| a.1.cmp(&b.1));
+            selected
+                .iter()
+                .for_each(|(time, series_index, value)| selected_points[*series_index].push((*time, *value)));
         }
     }
-    series.iter_mut().zip(kept).for_each(|(one, points)| one.points = points);
-    series.retain(|one| !one.points.is_empty());
+    series.iter_mut().zip(selected_points).for_each(|(member, points)| member.points = points);
+    series.retain(|member| !member.points.is_empty());
     series
 }
 
 /// Sorts the result of an instant query by value. With several steps, the series remain sorted by labels.
-fn sort(mut series: Vec<Series>, op: VectorOp, steps: StepGrid) -> Vec<Series> {
+fn sort_by_value(mut series: Vec<MetricSeries>, op: VectorOp, steps: StepGrid) -> Vec<MetricSeries> {
     if steps.points == 1 {
-        let ranking = Ranking { descending: op == VectorOp::SortDesc, signed_zeros: true };
-        let value = |one: &Series| one.points.first().map_or(f64::NAN, |(_, value)| *value);
+        let ranking = RankOrder { descending: op == VectorOp::SortDesc, signed_zeros: true };
+        let value = |member: &MetricSeries| member.points.first().map_or(f64::NAN, |(_, value)| *value);
         series.sort_by(|a, b| ranking.compare(value(a), value(b)));
     }
     series

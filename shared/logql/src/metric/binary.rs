@@ -2,52 +2,65 @@
 
 use std::collections::BTreeMap;
 
-use super::{EvalError, Labels, Series, Value, join_equal};
-use crate::ast::{Binary, BinaryOp, Matching, Side};
-use crate::operator::{apply, of_numbers};
+use super::{EvalError, LabelPairs, MetricSeries, MetricValue, merge_equal_series};
+use crate::ast::{Binary, BinaryOp, Side, VectorMatching};
+use crate::operator::{apply, apply_to_scalars};
 
 /// Applies a binary operator to its evaluated operands.
-pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, EvalError> {
-    let over = |series: Vec<Series>, value: &dyn Fn(f64) -> Option<f64>| {
-        let apply = |mut one: Series| {
-            one.points = one.points.into_iter().filter_map(|(time, x)| Some((time, value(x)?))).collect();
-            (!one.points.is_empty()).then_some(one)
+pub(super) fn eval_binary(
+    expr: &Binary,
+    left: MetricValue,
+    right: MetricValue,
+) -> Result<MetricValue, EvalError> {
+    let map_values = |series: Vec<MetricSeries>, value: &dyn Fn(f64) -> Option<f64>| {
+        let map_series = |mut member: MetricSeries| {
+            member.points =
+                member.points.into_iter().filter_map(|(time, x)| Some((time, value(x)?))).collect();
+            (!member.points.is_empty()).then_some(member)
         };
-        Value::Series(series.into_iter().filter_map(apply).collect())
+        MetricValue::Series(series.into_iter().filter_map(map_series).collect())
     };
     match (left, right) {
-        (Value::Scalar(a), Value::Scalar(b)) => Ok(Value::Scalar(of_numbers(expr.op, a, b))),
-        (Value::Series(series), Value::Scalar(b)) => {
-            Ok(over(series, &|a| apply(expr.op, expr.return_bool, a, b, a)))
+        (MetricValue::Scalar(a), MetricValue::Scalar(b)) => {
+            Ok(MetricValue::Scalar(apply_to_scalars(expr.op, a, b)))
         }
-        (Value::Scalar(a), Value::Series(series)) => {
-            Ok(over(series, &|b| apply(expr.op, expr.return_bool, a, b, b)))
+        (MetricValue::Series(series), MetricValue::Scalar(b)) => {
+            Ok(map_values(series, &|a| apply(expr.op, expr.return_bool, a, b, a)))
         }
-        (Value::Series(left), Value::Series(right)) => match expr.op {
-            BinaryOp::And | BinaryOp::Or | BinaryOp::Unless => Ok(Value::Series(set(expr, left, right))),
-            _ => matched(expr, &left, &right).map(Value::Series),
+        (MetricValue::Scalar(a), MetricValue::Series(series)) => {
+            Ok(map_values(series, &|b| apply(expr.op, expr.return_bool, a, b, b)))
+        }
+        (MetricValue::Series(left), MetricValue::Series(right)) => match expr.op {
+            BinaryOp::And | BinaryOp::Or | BinaryOp::Unless => {
+                Ok(MetricValue::Series(eval_set_operator(expr, left, right)))
+            }
+            _ => eval_vector_matching(expr, &left, &right).map(MetricValue::Series),
         },
     }
 }
 
 /// Returns the labels that vector matching compares.
-fn signature(labels: &Labels, matching: Option<&Matching>) -> Labels {
-    let counts =
+fn signature(labels: &LabelPairs, matching: Option<&VectorMatching>) -> LabelPairs {
+    let is_matching_label =
         |name: &String| matching.is_none_or(|matching| matching.labels.contains(name) == matching.on);
-    labels.iter().filter(|(name, _)| counts(name)).cloned().collect()
+    labels.iter().filter(|(name, _)| is_matching_label(name)).cloned().collect()
 }
 
-fn by_signature<'s>(series: &'s [Series], matching: Option<&Matching>) -> BTreeMap<Labels, Vec<&'s Series>> {
-    let mut groups: BTreeMap<Labels, Vec<&Series>> = BTreeMap::new();
-    for one in series {
-        groups.entry(signature(&one.labels, matching)).or_default().push(one);
+fn group_by_signature<'s>(
+    series: &'s [MetricSeries],
+    matching: Option<&VectorMatching>,
+) -> BTreeMap<LabelPairs, Vec<&'s MetricSeries>> {
+    let mut groups: BTreeMap<LabelPairs, Vec<&MetricSeries>> = BTreeMap::new();
+    for member in series {
+        groups.entry(signature(&member.labels, matching)).or_default().push(member);
     }
     groups
 }
 
 /// Returns the sorted timestamps at which any series in `group` has a value.
-fn times(group: &[&Series]) -> Vec<i64> {
-    let mut times: Vec<i64> = group.iter().flat_map(|one| one.points.iter().map(|(time, _)| *time)).collect();
+fn sample_times(group: &[&MetricSeries]) -> Vec<i64> {
+    let mut times: Vec<i64> =
+        group.iter().flat_map(|member| member.points.iter().map(|(time, _)| *time)).collect();
     times.sort_unstable();
     times.dedup();
     times
@@ -55,81 +68,94 @@ fn times(group: &[&Series]) -> Vec<i64> {
 
 /// Evaluates `and`, `or` or `unless`. Each sample is kept or dropped depending on whether the other side has
 /// a matching sample at the same time.
-fn set(expr: &Binary, left: Vec<Series>, right: Vec<Series>) -> Vec<Series> {
+fn eval_set_operator(expr: &Binary, left: Vec<MetricSeries>, right: Vec<MetricSeries>) -> Vec<MetricSeries> {
     let matching = expr.matching.as_ref();
-    let judged_by = |judges: &[Series], mut kept: Vec<Series>, when: bool| {
-        let partners: BTreeMap<Labels, Vec<i64>> =
-            by_signature(judges, matching).into_iter().map(|(key, group)| (key, times(&group))).collect();
-        for one in &mut kept {
-            let partners = partners.get(&signature(&one.labels, matching)).map_or(&[][..], Vec::as_slice);
-            one.points.retain(|(time, _)| partners.binary_search(time).is_ok() == when);
+    let filter_by = |other_side: &[MetricSeries], mut candidates: Vec<MetricSeries>, keep_matched: bool| {
+        let partners: BTreeMap<LabelPairs, Vec<i64>> = group_by_signature(other_side, matching)
+            .into_iter()
+            .map(|(key, group)| (key, sample_times(&group)))
+            .collect();
+        for member in &mut candidates {
+            let partners = partners.get(&signature(&member.labels, matching)).map_or(&[][..], Vec::as_slice);
+            member.points.retain(|(time, _)| partners.binary_search(time).is_ok() == keep_matched);
         }
-        kept.retain(|one| !one.points.is_empty());
-        kept
+        candidates.retain(|one| !one.points.is_empty());
+        candidates
     };
     match expr.op {
         BinaryOp::Or => {
-            let mut all = judged_by(&left, right, false);
+            let mut all = filter_by(&left, right, false);
             all.splice(0..0, left);
-            join_equal(all)
+            merge_equal_series(all)
         }
-        op => judged_by(&right, left, op == BinaryOp::And),
+        op => filter_by(&right, left, op == BinaryOp::And),
     }
 }
 
 /// Evaluates an arithmetic or comparison operator between two vectors.
-fn matched(expr: &Binary, left: &[Series], right: &[Series]) -> Result<Vec<Series>, EvalError> {
+fn eval_vector_matching(
+    expr: &Binary,
+    left: &[MetricSeries],
+    right: &[MetricSeries],
+) -> Result<Vec<MetricSeries>, EvalError> {
     let matching = expr.matching.as_ref();
     let group = matching.and_then(|matching| matching.group.as_ref());
     let swapped = group.is_some_and(|(side, _)| *side == Side::Right);
-    let (many, one) = if swapped { (right, left) } else { (left, right) };
-    let ones = by_signature(one, matching);
+    let (many_side, one_side) = if swapped { (right, left) } else { (left, right) };
+    let one_side_groups = group_by_signature(one_side, matching);
     let mut results = Vec::new();
-    let sides = if swapped { "left" } else { "right" };
-    let partners: BTreeMap<Labels, Vec<(i64, f64, &Series)>> = ones
+    let one_side_name = if swapped { "left" } else { "right" };
+    let partners: BTreeMap<LabelPairs, Vec<(i64, f64, &MetricSeries)>> = one_side_groups
         .into_iter()
-        .map(|(key, group)| Ok((key, unique(&group, sides)?)))
+        .map(|(key, group)| Ok((key, unique_samples_by_time(&group, one_side_name)?)))
         .collect::<Result<_, EvalError>>()?;
-    for (key, group_of_many) in by_signature(many, matching) {
+    for (key, many_group) in group_by_signature(many_side, matching) {
         let Some(partners) = partners.get(&key) else { continue };
-        for series in group_of_many {
+        for series in many_group {
             for (time, value) in &series.points {
-                let Ok(at) = partners.binary_search_by_key(time, |(time, ..)| *time) else { continue };
-                let (_, other, partner) = partners[at];
-                let (a, b) = if swapped { (other, *value) } else { (*value, other) };
+                let Ok(index) = partners.binary_search_by_key(time, |(time, ..)| *time) else { continue };
+                let (_, partner_value, partner) = partners[index];
+                let (a, b) = if swapped { (partner_value, *value) } else { (*value, partner_value) };
                 let Some(value) = apply(expr.op, expr.return_bool, a, b, a) else { continue };
                 let labels = match group {
                     None => key.clone(),
-                    Some((_, included)) => with_included(&series.labels, &partner.labels, included),
+                    Some((_, included)) => with_included_labels(&series.labels, &partner.labels, included),
                 };
-                push(&mut results, labels, (*time, value));
+                push_point(&mut results, labels, (*time, value));
             }
         }
     }
-    let results = join_equal(results);
+    let results = merge_equal_series(results);
     // Any remaining series with equal labels have samples at the same time.
     if results.windows(2).any(|pair| pair[0].labels == pair[1].labels) {
-        let hint = match group {
-            None => "many series match one: say so with group_left or group_right",
-            Some(_) => "several results have the same labels: the labels of a group must tell them apart",
+        let message = match group {
+            None => {
+                "multiple series match one series; use group_left or group_right for many-to-one matching"
+            }
+            Some(_) => {
+                "multiple results have the same labels; the grouping labels must make each result unique"
+            }
         };
-        return Err(EvalError::Matching(hint.to_owned()));
+        return Err(EvalError::Matching(message.to_owned()));
     }
     Ok(results)
 }
 
 /// Returns the samples of a match group on the "one" side, sorted by time. Fails if two have the same
 /// timestamp.
-fn unique<'s>(group: &[&'s Series], side: &str) -> Result<Vec<(i64, f64, &'s Series)>, EvalError> {
-    let values = |one: &&'s Series| {
-        let one = *one;
-        one.points.iter().map(move |(time, value)| (*time, *value, one))
+fn unique_samples_by_time<'s>(
+    group: &[&'s MetricSeries],
+    side: &str,
+) -> Result<Vec<(i64, f64, &'s MetricSeries)>, EvalError> {
+    let values = |member: &&'s MetricSeries| {
+        let member = *member;
+        member.points.iter().map(move |(time, value)| (*time, *value, member))
     };
     let mut points: Vec<_> = group.iter().flat_map(values).collect();
     points.sort_by_key(|(time, ..)| *time);
     if let Some(pair) = points.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(EvalError::Matching(format!(
-            "several series on the {side} side match the same labels: {:?} and {:?}",
+            "multiple series on the {side} side have the same matching labels: {:?} and {:?}",
             pair[0].2.labels, pair[1].2.labels
         )));
     }
@@ -137,23 +163,25 @@ fn unique<'s>(group: &[&'s Series], side: &str) -> Result<Vec<(i64, f64, &'s Ser
 }
 
 /// Returns `labels` with the `included` labels copied from the matched series.
-fn with_included(labels: &Labels, partner: &Labels, included: &[String]) -> Labels {
+fn with_included_labels(labels: &LabelPairs, partner: &LabelPairs, included: &[String]) -> LabelPairs {
     let mut labels = labels.clone();
     for name in included {
-        labels.retain(|(own, _)| own != name);
-        labels.extend(partner.iter().filter(|(other, value)| other == name && !value.is_empty()).cloned());
+        labels.retain(|(existing, _)| existing != name);
+        labels.extend(
+            partner.iter().filter(|(partner_name, value)| partner_name == name && !value.is_empty()).cloned(),
+        );
     }
     labels.sort_unstable();
     labels
 }
 
-fn push(results: &mut Vec<Series>, labels: Labels, point: (i64, f64)) {
+fn push_point(results: &mut Vec<MetricSeries>, labels: LabelPairs, point: (i64, f64)) {
     match results.last_mut() {
         Some(last)
             if last.labels == labels && last.points.last().is_some_and(|(time, _)| *time < point.0) =>
         {
             last.points.push(point);
         }
-        _ => results.push(Series { labels, points: vec![point] }),
+        _ => results.push(MetricSeries { labels, points: vec![point] }),
     }
 }

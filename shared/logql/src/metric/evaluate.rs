@@ -1,14 +1,14 @@
 //! Evaluates the operators above the range aggregations of a query.
 
 use tricord_model::{MatchOp, Matcher, compile_anchored};
-use tricord_promql::eval::expand;
+use tricord_promql::eval::expand_template;
 use tricord_series::StepGrid;
 
 use super::aggregate::aggregate;
-use super::binary::binary;
-use super::folded::Folded;
-use super::windows::series_of;
-use super::{EvalError, Labels, Series, Value};
+use super::binary::eval_binary;
+use super::folded::PartialSeries;
+use super::windows::finalize_series;
+use super::{EvalError, LabelPairs, MetricSeries, MetricValue};
 use crate::ast::{LabelReplace, LogExpr, MetricExpr, VectorOp};
 
 /// Evaluates a metric expression. `partials` has one entry, merged across all shards, for each of the
@@ -16,88 +16,95 @@ use crate::ast::{LabelReplace, LogExpr, MetricExpr, VectorOp};
 ///
 /// # Errors
 /// Returns an [`EvalError`] if vector matching fails or an operand is invalid.
-pub fn evaluate(expr: &MetricExpr, steps: StepGrid, parts: Vec<Folded>) -> Result<Value, EvalError> {
-    let value = value_of(expr, steps, &mut parts.into_iter())?;
-    let by_value =
+pub fn evaluate(
+    expr: &MetricExpr,
+    steps: StepGrid,
+    partials: Vec<PartialSeries>,
+) -> Result<MetricValue, EvalError> {
+    let value = eval_expr(expr, steps, &mut partials.into_iter())?;
+    let is_sorted_by_value =
         matches!(expr, MetricExpr::Vector(agg) if matches!(agg.op, VectorOp::Sort | VectorOp::SortDesc));
     Ok(match value {
-        Value::Series(series) if !by_value => Value::Series(join_equal(series)),
+        MetricValue::Series(series) if !is_sorted_by_value => MetricValue::Series(merge_equal_series(series)),
         value => value,
     })
 }
 
-fn value_of(
+fn eval_expr(
     expr: &MetricExpr,
     steps: StepGrid,
-    parts: &mut impl Iterator<Item = Folded>,
-) -> Result<Value, EvalError> {
+    partials: &mut impl Iterator<Item = PartialSeries>,
+) -> Result<MetricValue, EvalError> {
     match expr {
-        MetricExpr::Number(number) => Ok(Value::Scalar(*number)),
+        MetricExpr::Number(number) => Ok(MetricValue::Scalar(*number)),
         MetricExpr::VectorOf(number) => {
             let points = steps.times().map(|time| (time, *number)).collect();
-            Ok(Value::Series(vec![Series { labels: Vec::new(), points }]))
+            Ok(MetricValue::Series(vec![MetricSeries { labels: Vec::new(), points }]))
         }
         MetricExpr::Range(range) => {
-            let folded = parts.next().unwrap_or_default();
-            Ok(Value::Series(series_of(range, steps, &folded)))
+            let partial = partials.next().unwrap_or_default();
+            Ok(MetricValue::Series(finalize_series(range, steps, &partial)))
         }
         MetricExpr::Vector(agg) => {
-            let series = series(value_of(&agg.expr, steps, parts)?)?;
-            Ok(Value::Series(aggregate(agg, steps, series)))
+            let series = expect_series(eval_expr(&agg.expr, steps, partials)?)?;
+            Ok(MetricValue::Series(aggregate(agg, steps, series)))
         }
         MetricExpr::LabelReplace(replace) => {
-            let series = series(value_of(&replace.expr, steps, parts)?)?;
-            label_replace(replace, series).map(Value::Series)
+            let series = expect_series(eval_expr(&replace.expr, steps, partials)?)?;
+            eval_label_replace(replace, series).map(MetricValue::Series)
         }
         MetricExpr::Binary(expr) => {
-            let left = value_of(&expr.left, steps, parts)?;
-            let right = value_of(&expr.right, steps, parts)?;
-            binary(expr, left, right)
+            let left = eval_expr(&expr.left, steps, partials)?;
+            let right = eval_expr(&expr.right, steps, partials)?;
+            eval_binary(expr, left, right)
         }
     }
 }
 
-fn series(value: Value) -> Result<Vec<Series>, EvalError> {
+fn expect_series(value: MetricValue) -> Result<Vec<MetricSeries>, EvalError> {
     match value {
-        Value::Series(series) => Ok(series),
-        Value::Scalar(_) => Err(EvalError::Data("series are wanted here, not a number".to_owned())),
+        MetricValue::Series(series) => Ok(series),
+        MetricValue::Scalar(_) => Err(EvalError::Data("expected a vector, got a scalar".to_owned())),
     }
 }
 
 /// Sorts series by labels, and merges series with equal labels unless they have samples at the same time.
-pub(super) fn join_equal(mut series: Vec<Series>) -> Vec<Series> {
+pub(super) fn merge_equal_series(mut series: Vec<MetricSeries>) -> Vec<MetricSeries> {
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
-    let mut joined: Vec<Series> = Vec::with_capacity(series.len());
-    for one in series {
-        match joined.last_mut().filter(|last| last.labels == one.labels) {
-            None => joined.push(one),
+    let mut merged: Vec<MetricSeries> = Vec::with_capacity(series.len());
+    for current in series {
+        match merged.last_mut().filter(|last| last.labels == current.labels) {
+            None => merged.push(current),
             Some(last) => {
-                let mut points = [last.points.as_slice(), &one.points].concat();
+                let mut points = [last.points.as_slice(), &current.points].concat();
                 points.sort_by_key(|(time, _)| *time);
                 if points.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-                    joined.push(one);
+                    merged.push(current);
                 } else {
                     last.points = points;
                 }
             }
         }
     }
-    joined
+    merged
 }
 
-fn label_replace(replace: &LabelReplace, mut series: Vec<Series>) -> Result<Vec<Series>, EvalError> {
+fn eval_label_replace(
+    replace: &LabelReplace,
+    mut series: Vec<MetricSeries>,
+) -> Result<Vec<MetricSeries>, EvalError> {
     let regex = compile_anchored(&replace.regex).map_err(|error| EvalError::Data(error.to_string()))?;
     let mut captures = regex.create_captures();
-    for one in &mut series {
-        let source = one.labels.iter().find(|(name, _)| *name == replace.src);
+    for current in &mut series {
+        let source = current.labels.iter().find(|(name, _)| *name == replace.src);
         let text = source.map_or("", |(_, value)| value.as_str());
         regex.captures(text, &mut captures);
         if captures.is_match() {
-            let value = expand(&replace.replacement, &regex, &captures, text);
-            one.labels.retain(|(name, _)| *name != replace.dst);
+            let value = expand_template(&replace.replacement, &regex, &captures, text);
+            current.labels.retain(|(name, _)| *name != replace.dst);
             if !value.is_empty() {
-                one.labels.push((replace.dst.clone(), value));
-                one.labels.sort_unstable();
+                current.labels.push((replace.dst.clone(), value));
+                current.labels.sort_unstable();
             }
         }
     }
@@ -108,12 +115,14 @@ fn label_replace(replace: &LabelReplace, mut series: Vec<Series>) -> Result<Vec<
 impl LogExpr {
     /// Returns the labels whose values the selector determines: each has an equality matcher and no other
     /// matcher.
-    pub(super) fn fixed_labels(&self) -> Labels {
-        let alone =
+    pub(super) fn fixed_labels(&self) -> LabelPairs {
+        let is_only_matcher =
             |matcher: &&Matcher| self.matchers.iter().filter(|other| other.name == matcher.name).count() == 1;
         let equal = self.matchers.iter().filter(|matcher| matcher.op == MatchOp::Equal);
-        let mut labels: Labels =
-            equal.filter(alone).map(|matcher| (matcher.name.clone(), matcher.value.clone())).collect();
+        let mut labels: LabelPairs = equal
+            .filter(is_only_matcher)
+            .map(|matcher| (matcher.name.clone(), matcher.value.clone()))
+            .collect();
         labels.sort_unstable();
         labels
     }

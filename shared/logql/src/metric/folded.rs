@@ -6,33 +6,33 @@ use std::mem::size_of;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::key::unpack;
-use super::state::{Kind, State};
+use super::key::decode_key;
+use super::state::{BucketState, StateKind};
 
 /// The aggregated lines that contribute to the same range of steps.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Bucket {
+pub(super) struct StepBucket {
     /// The first step.
     pub(super) from: u32,
     /// The last step (inclusive).
     pub(super) to: u32,
     /// The aggregation state of the lines.
-    pub(super) state: State,
+    pub(super) state: BucketState,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct FoldedSeries {
+pub(super) struct BucketedSeries {
     /// The encoded labels.
     pub(super) key: Box<[u8]>,
     /// The buckets in time order, so neither `from` nor `to` ever decreases.
-    pub(super) buckets: Vec<Bucket>,
+    pub(super) buckets: Vec<StepBucket>,
 }
 
 /// The aggregation states of all series of a range aggregation, from one shard or merged from several.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Folded {
+pub struct PartialSeries {
     /// Sorted by key.
-    pub(super) series: Vec<FoldedSeries>,
+    pub(super) series: Vec<BucketedSeries>,
 }
 
 /// Merges two sorted lists, and calls `combine` on elements that compare equal.
@@ -40,7 +40,7 @@ fn merge_sorted<T>(
     left: Vec<T>,
     right: Vec<T>,
     compare: impl Fn(&T, &T) -> Ordering,
-    join: impl Fn(&mut T, T),
+    combine: impl Fn(&mut T, T),
 ) -> Vec<T> {
     let mut merged = Vec::with_capacity(left.len().max(right.len()));
     let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
@@ -50,7 +50,7 @@ fn merge_sorted<T>(
             Ordering::Greater => merged.extend(right.next()),
             Ordering::Equal => {
                 if let (Some(mut a), Some(b)) = (left.next(), right.next()) {
-                    join(&mut a, b);
+                    combine(&mut a, b);
                     merged.push(a);
                 }
             }
@@ -61,25 +61,25 @@ fn merge_sorted<T>(
     merged
 }
 
-impl Bucket {
+impl StepBucket {
     pub(super) fn steps(&self) -> (u32, u32) {
         (self.from, self.to)
     }
 }
 
-impl Folded {
+impl PartialSeries {
     /// Merges the partial result of other shards into this one. The result does not depend on the merge
     /// order.
     pub fn merge(&mut self, other: Self) {
-        let own = std::mem::take(&mut self.series);
+        let current = std::mem::take(&mut self.series);
         self.series = merge_sorted(
-            own,
+            current,
             other.series,
             |a, b| a.key.cmp(&b.key),
             |a, b| {
                 let buckets = std::mem::take(&mut a.buckets);
-                let join = |a: &mut Bucket, b: Bucket| a.state.merge(&b.state);
-                a.buckets = merge_sorted(buckets, b.buckets, |a, b| a.steps().cmp(&b.steps()), join);
+                let combine = |a: &mut StepBucket, b: StepBucket| a.state.merge(&b.state);
+                a.buckets = merge_sorted(buckets, b.buckets, |a, b| a.steps().cmp(&b.steps()), combine);
             },
         );
     }
@@ -89,13 +89,13 @@ impl Folded {
         out.u64(self.series.len() as u64);
         let Some(first) = self.series.iter().find_map(|series| series.buckets.first()) else { return };
         first.state.encode_kind(out);
-        let mut before: &[u8] = &[];
+        let mut previous: &[u8] = &[];
         for series in &self.series {
             // Adjacent keys usually have a long common prefix, so only its length is written.
-            let shared = before.iter().zip(&series.key).take_while(|(a, b)| a == b).count();
+            let shared = previous.iter().zip(&series.key).take_while(|(a, b)| a == b).count();
             out.u64(shared as u64);
             out.bytes(&series.key[shared..]);
-            before = &series.key;
+            previous = &series.key;
             out.u64(series.buckets.len() as u64);
             let mut from = 0;
             for bucket in &series.buckets {
@@ -107,57 +107,57 @@ impl Folded {
         }
     }
 
-    /// Decodes the output of [`Folded::encode`].
+    /// Decodes the output of [`PartialSeries::encode`].
     ///
     /// # Errors
     /// Returns a [`CodecError`] if the input is malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let count = input.count(3)?;
-        let mut folded = Self::default();
+        let mut partial = Self::default();
         if count == 0 {
-            return Ok(folded);
+            return Ok(partial);
         }
-        let kind = Kind::of_tag(input.u8()?)?;
+        let kind = StateKind::from_tag(input.u8()?)?;
         for _ in 0..count {
-            let before = folded.series.last().map_or(&[][..], |series: &FoldedSeries| &series.key);
-            let shared = before
+            let previous = partial.series.last().map_or(&[][..], |series: &BucketedSeries| &series.key);
+            let shared = previous
                 .get(..usize::try_from(input.u64()?).map_err(|_| CodecError::Truncated)?)
-                .ok_or(CodecError::Invalid("labels share more than there is"))?;
+                .ok_or(CodecError::Invalid("shared label prefix is longer than the previous series key"))?;
             let key: Box<[u8]> = [shared, input.bytes()?].concat().into();
-            if !folded.series.is_empty() && *key <= *before {
+            if !partial.series.is_empty() && *key <= *previous {
                 return Err(CodecError::Invalid("series are out of order"));
             }
-            unpack(&key)?;
-            folded.series.push(FoldedSeries { key, buckets: decode_buckets(kind, input)? });
+            decode_key(&key)?;
+            partial.series.push(BucketedSeries { key, buckets: decode_buckets(kind, input)? });
         }
-        Ok(folded)
+        Ok(partial)
     }
 
     /// Returns the approximate memory usage.
     #[must_use]
-    pub fn bytes(&self) -> usize {
-        let of_series = |series: &FoldedSeries| {
+    pub fn memory_bytes(&self) -> usize {
+        let series_bytes = |series: &BucketedSeries| {
             let states: usize = series.buckets.iter().map(|bucket| bucket.state.heap_bytes()).sum();
-            let buckets = series.buckets.capacity() * size_of::<Bucket>();
-            size_of::<FoldedSeries>() + series.key.len() + buckets + states
+            let buckets = series.buckets.capacity() * size_of::<StepBucket>();
+            size_of::<BucketedSeries>() + series.key.len() + buckets + states
         };
-        self.series.iter().map(of_series).sum()
+        self.series.iter().map(series_bytes).sum()
     }
 }
 
-fn decode_buckets(kind: Kind, input: &mut Reader<'_>) -> Result<Vec<Bucket>, CodecError> {
+fn decode_buckets(kind: StateKind, input: &mut Reader<'_>) -> Result<Vec<StepBucket>, CodecError> {
     let count = input.count(3)?;
-    let mut buckets: Vec<Bucket> = Vec::with_capacity(count);
+    let mut buckets: Vec<StepBucket> = Vec::with_capacity(count);
     for _ in 0..count {
-        let before = buckets.last().map(Bucket::steps);
+        let previous = buckets.last().map(StepBucket::steps);
         let overflow = CodecError::Invalid("a step is out of range");
-        let from = before.map_or(0, |(from, _)| from).checked_add(input.u32()?).ok_or(overflow.clone())?;
+        let from = previous.map_or(0, |(from, _)| from).checked_add(input.u32()?).ok_or(overflow.clone())?;
         let to = from.checked_add(input.u32()?).ok_or(overflow)?;
         // Windows only move forward, so neither the first nor the last step may decrease.
-        if before.is_some_and(|before| (from, to) <= before || to < before.1) {
+        if previous.is_some_and(|previous| (from, to) <= previous || to < previous.1) {
             return Err(CodecError::Invalid("steps are out of order"));
         }
-        buckets.push(Bucket { from, to, state: State::decode(kind, input)? });
+        buckets.push(StepBucket { from, to, state: BucketState::decode(kind, input)? });
     }
     Ok(buckets)
 }

@@ -2,13 +2,13 @@
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::Part;
+use super::PushedAggregation;
 use crate::ast::{Grouping, RangeOp};
-use crate::pipeline::{Category, LineLabels, Needs};
+use crate::pipeline::{LabelCategory, LineLabels, RequiredLabels};
 
 /// Selects the labels of a line that identify its series.
 #[derive(Clone, Debug)]
-pub(super) enum Projection {
+pub(super) enum LabelProjection {
     /// Only these labels, if the line has them. Sorted by name.
     Only(Vec<String>),
     /// All labels except these.
@@ -17,11 +17,11 @@ pub(super) enum Projection {
     Names,
 }
 
-impl Projection {
+impl LabelProjection {
     /// Applies the grouping of the range aggregation, and then the grouping that was pushed down from the
     /// enclosing aggregation.
-    pub(super) fn new(part: &Part) -> Self {
-        let Part { range, groups, by_names } = part;
+    pub(super) fn new(aggregation: &PushedAggregation) -> Self {
+        let PushedAggregation { range, groups, label_names_only: by_names } = aggregation;
         if *by_names {
             return Self::Names;
         }
@@ -29,7 +29,7 @@ impl Projection {
             return Self::Only(Vec::new());
         }
         let groupings = [range.grouping.as_ref(), groups.as_ref()].into_iter().flatten();
-        let mut projection = groupings.fold(Self::Without(Vec::new()), Self::within);
+        let mut projection = groupings.fold(Self::Without(Vec::new()), Self::apply_grouping);
         // The unwrapped label is not part of the series unless a `by` clause lists it.
         if let (Self::Without(dropped), Some(unwrap)) = (&mut projection, &range.unwrap) {
             dropped.push(unwrap.label.clone());
@@ -37,11 +37,11 @@ impl Projection {
         projection
     }
 
-    fn within(self, grouping: &Grouping) -> Self {
+    fn apply_grouping(self, grouping: &Grouping) -> Self {
         match self {
             Self::Names => self,
             Self::Only(mut names) => {
-                names.retain(|name| grouping.keeps(name));
+                names.retain(|name| grouping.retains_label(name));
                 Self::Only(names)
             }
             Self::Without(mut dropped) if grouping.without => {
@@ -58,21 +58,21 @@ impl Projection {
         }
     }
 
-    pub(super) fn needs(&self) -> Needs {
+    pub(super) fn required_labels(&self) -> RequiredLabels {
         match self {
-            Self::Only(names) => Needs::Only(names.clone()),
-            Self::Without(_) => Needs::All,
-            Self::Names => Needs::Only(Vec::new()),
+            Self::Only(names) => RequiredLabels::Only(names.clone()),
+            Self::Without(_) => RequiredLabels::All,
+            Self::Names => RequiredLabels::Only(Vec::new()),
         }
     }
 
     /// Returns whether a `by` clause explicitly selects `label`.
-    pub(super) fn names(&self, label: &str) -> bool {
+    pub(super) fn selects_by_name(&self, label: &str) -> bool {
         matches!(self, Self::Only(names) if names.iter().any(|name| name == label))
     }
 
     /// Appends the series key for a line's labels to `out`.
-    pub(super) fn pack(&self, labels: &LineLabels, out: &mut Vec<u8>) {
+    pub(super) fn encode_key(&self, labels: &LineLabels, out: &mut Vec<u8>) {
         let mut out = Writer::new(out);
         let mut write = |name: &str, value: &str| {
             out.str(name);
@@ -80,16 +80,17 @@ impl Projection {
         };
         match self {
             Self::Only(names) => {
-                let found = names.iter().filter_map(|name| Some((name, labels.get(name)?)));
-                found.for_each(|(name, value)| write(name, value));
+                let present = names.iter().filter_map(|name| Some((name, labels.get(name)?)));
+                present.for_each(|(name, value)| write(name, value));
             }
             Self::Without(dropped) => {
-                let kept = labels.iter().filter(|(name, ..)| !dropped.iter().any(|gone| gone == name));
-                kept.for_each(|(name, value, _)| write(name, value));
+                let retained =
+                    labels.iter().filter(|(name, ..)| !dropped.iter().any(|excluded| excluded == name));
+                retained.for_each(|(name, value, _)| write(name, value));
             }
             Self::Names => {
-                let of_stream = labels.iter().filter(|(.., category)| *category == Category::Stream);
-                of_stream.for_each(|(name, ..)| write(name, ""));
+                let stream_labels = labels.iter().filter(|(.., category)| *category == LabelCategory::Stream);
+                stream_labels.for_each(|(name, ..)| write(name, ""));
             }
         }
     }
@@ -97,13 +98,13 @@ impl Projection {
 
 impl Grouping {
     /// Returns whether the grouping keeps the label `name`.
-    pub(super) fn keeps(&self, name: &str) -> bool {
+    pub(super) fn retains_label(&self, name: &str) -> bool {
         self.labels.iter().any(|label| label == name) != self.without
     }
 }
 
 /// Decodes a series key into label names and values.
-pub(super) fn unpack(key: &[u8]) -> Result<Vec<(String, String)>, CodecError> {
+pub(super) fn decode_key(key: &[u8]) -> Result<Vec<(String, String)>, CodecError> {
     let mut input = Reader::new(key);
     let mut labels = Vec::new();
     while !input.is_empty() {

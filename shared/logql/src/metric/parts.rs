@@ -1,37 +1,37 @@
 //! Finds the range aggregations of a query that data nodes can compute.
 
-use super::Part;
+use super::PushedAggregation;
 use crate::ast::{Grouping, MetricExpr, RangeAggregation, RangeOp, VectorAggregation, VectorOp};
 
 /// Returns the range aggregations of `expr`, in the order in which [`evaluate`](super::evaluate) expects
 /// their partial results.
 #[must_use]
-pub fn parts(expr: &MetricExpr) -> Vec<Part> {
-    let mut parts = Vec::new();
-    collect(expr, None, &mut parts);
-    parts
+pub fn pushed_aggregations(expr: &MetricExpr) -> Vec<PushedAggregation> {
+    let mut aggregations = Vec::new();
+    collect(expr, None, &mut aggregations);
+    aggregations
 }
 
-fn collect(expr: &MetricExpr, around: Option<&VectorAggregation>, parts: &mut Vec<Part>) {
+fn collect(expr: &MetricExpr, parent: Option<&VectorAggregation>, aggregations: &mut Vec<PushedAggregation>) {
     match expr {
         MetricExpr::Range(range) => {
-            let groups = around.filter(|agg| folds_into(range, agg.op)).map(groups);
-            parts.push(Part { range: range.clone(), groups, by_names: false });
+            let groups = parent.filter(|agg| can_push_grouping(range, agg.op)).map(effective_grouping);
+            aggregations.push(PushedAggregation { range: range.clone(), groups, label_names_only: false });
         }
-        MetricExpr::Vector(agg) => collect(&agg.expr, Some(agg), parts),
+        MetricExpr::Vector(agg) => collect(&agg.expr, Some(agg), aggregations),
         MetricExpr::Binary(binary) => {
-            collect(&binary.left, None, parts);
-            collect(&binary.right, None, parts);
+            collect(&binary.left, None, aggregations);
+            collect(&binary.right, None, aggregations);
         }
-        MetricExpr::LabelReplace(replace) => collect(&replace.expr, None, parts),
+        MetricExpr::LabelReplace(replace) => collect(&replace.expr, None, aggregations),
         MetricExpr::Number(_) | MetricExpr::VectorOf(_) => {}
     }
 }
 
 /// Returns whether applying `parent` to the per-series results equals applying the range function to all
 /// their lines together.
-fn folds_into(range: &RangeAggregation, around: VectorOp) -> bool {
-    match around {
+fn can_push_grouping(range: &RangeAggregation, parent: VectorOp) -> bool {
+    match parent {
         VectorOp::Sum => matches!(
             range.op,
             RangeOp::Count | RangeOp::Rate | RangeOp::Bytes | RangeOp::BytesRate | RangeOp::Sum
@@ -43,6 +43,6 @@ fn folds_into(range: &RangeAggregation, around: VectorOp) -> bool {
 }
 
 /// Returns the grouping of `agg`. An aggregation without a grouping clause is equivalent to `by ()`.
-fn groups(agg: &VectorAggregation) -> Grouping {
+fn effective_grouping(agg: &VectorAggregation) -> Grouping {
     agg.grouping.clone().unwrap_or(Grouping { without: false, labels: Vec::new() })
 }

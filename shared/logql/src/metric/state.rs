@@ -10,7 +10,7 @@ use crate::ast::{RangeAggregation, RangeOp};
 
 /// The value of one line. Samples are ordered by timestamp, and then by `order`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Sample {
+pub(super) struct LineSample {
     pub(super) time_ns: i64,
     pub(super) order: u64,
     pub(super) value: f64,
@@ -18,7 +18,7 @@ pub(super) struct Sample {
 
 /// The type of state that a range function needs. The discriminant is the tag in the binary encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum StateKind {
     Count,
     Min,
     Max,
@@ -26,33 +26,33 @@ pub(super) enum Kind {
     Last,
     Sum,
     Mean,
-    Spread,
+    Variance,
     Values,
     Samples,
 }
 
 /// The aggregation state of a bucket. Large variants are boxed, because counts are by far the most common.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum State {
+pub(super) enum BucketState {
     /// The number of lines or bytes.
     Count(u64),
     Min(f64),
     Max(f64),
-    First(Box<Sample>),
-    Last(Box<Sample>),
+    First(Box<LineSample>),
+    Last(Box<LineSample>),
     Sum(Box<ExactSum>),
     /// The count and the sum of the values.
     Mean(Box<(u64, ExactSum)>),
-    Spread(Box<Moments>),
+    Variance(Box<Moments>),
     /// All values, unordered.
     #[expect(clippy::box_collection, reason = "keeps the other states at 16 bytes")]
     Values(Box<Vec<f64>>),
     /// All values with their timestamps, unordered.
     #[expect(clippy::box_collection, reason = "keeps the other states at 16 bytes")]
-    Samples(Box<Vec<Sample>>),
+    Samples(Box<Vec<LineSample>>),
 }
 
-impl Kind {
+impl StateKind {
     const ALL: [Self; 10] = [
         Self::Count,
         Self::Min,
@@ -61,13 +61,13 @@ impl Kind {
         Self::Last,
         Self::Sum,
         Self::Mean,
-        Self::Spread,
+        Self::Variance,
         Self::Values,
         Self::Samples,
     ];
 
     /// Returns the type of state that `range` needs.
-    pub(super) fn of(range: &RangeAggregation) -> Self {
+    pub(super) fn for_aggregation(range: &RangeAggregation) -> Self {
         match range.op {
             RangeOp::Rate if range.unwrap.is_some() => Self::Sum,
             RangeOp::Count | RangeOp::Rate | RangeOp::Bytes | RangeOp::BytesRate | RangeOp::Absent => {
@@ -78,7 +78,7 @@ impl Kind {
             RangeOp::Avg => Self::Mean,
             RangeOp::Min => Self::Min,
             RangeOp::Max => Self::Max,
-            RangeOp::Stddev | RangeOp::Stdvar => Self::Spread,
+            RangeOp::Stddev | RangeOp::Stdvar => Self::Variance,
             RangeOp::Quantile => Self::Values,
             RangeOp::First => Self::First,
             RangeOp::Last => Self::Last,
@@ -89,22 +89,25 @@ impl Kind {
         self as u8
     }
 
-    pub(super) fn of_tag(tag: u8) -> Result<Self, CodecError> {
-        Self::ALL.get(usize::from(tag)).copied().ok_or(CodecError::Invalid("unknown state of lines"))
+    pub(super) fn from_tag(tag: u8) -> Result<Self, CodecError> {
+        Self::ALL
+            .get(usize::from(tag))
+            .copied()
+            .ok_or(CodecError::Invalid("unknown range aggregation state tag"))
     }
 }
 
 /// Returns the smaller value, or NaN if both are NaN. Negative zero is smaller than positive zero, so that
 /// the result does not depend on the merge order.
-fn lesser(a: f64, b: f64) -> f64 {
+fn min_ignoring_nan(a: f64, b: f64) -> f64 {
     if a.is_nan() || (!b.is_nan() && b.total_cmp(&a).is_lt()) { b } else { a }
 }
 
-fn greater(a: f64, b: f64) -> f64 {
+fn max_ignoring_nan(a: f64, b: f64) -> f64 {
     if a.is_nan() || (!b.is_nan() && b.total_cmp(&a).is_gt()) { b } else { a }
 }
 
-impl Sample {
+impl LineSample {
     /// Compares by timestamp and then by `order`. The value only breaks the remaining ties.
     pub(super) fn compare(&self, other: &Self) -> std::cmp::Ordering {
         (self.time_ns, self.order)
@@ -123,31 +126,31 @@ impl Sample {
     }
 }
 
-impl State {
+impl BucketState {
     /// Creates the state for one line. `amount` is what the line adds to a line or byte count.
-    pub(super) fn new(kind: Kind, sample: Sample, amount: u64) -> Self {
+    pub(super) fn new(kind: StateKind, sample: LineSample, amount: u64) -> Self {
         let mut state = match kind {
-            Kind::Count => return Self::Count(amount),
-            Kind::Min => return Self::Min(sample.value),
-            Kind::Max => return Self::Max(sample.value),
-            Kind::First => return Self::First(Box::new(sample)),
-            Kind::Last => return Self::Last(Box::new(sample)),
-            Kind::Sum => Self::Sum(Box::default()),
-            Kind::Mean => Self::Mean(Box::default()),
-            Kind::Spread => Self::Spread(Box::default()),
-            Kind::Values => Self::Values(Box::default()),
-            Kind::Samples => Self::Samples(Box::default()),
+            StateKind::Count => return Self::Count(amount),
+            StateKind::Min => return Self::Min(sample.value),
+            StateKind::Max => return Self::Max(sample.value),
+            StateKind::First => return Self::First(Box::new(sample)),
+            StateKind::Last => return Self::Last(Box::new(sample)),
+            StateKind::Sum => Self::Sum(Box::default()),
+            StateKind::Mean => Self::Mean(Box::default()),
+            StateKind::Variance => Self::Variance(Box::default()),
+            StateKind::Values => Self::Values(Box::default()),
+            StateKind::Samples => Self::Samples(Box::default()),
         };
         state.add(sample, amount);
         state
     }
 
     /// Adds a line.
-    pub(super) fn add(&mut self, sample: Sample, amount: u64) {
+    pub(super) fn add(&mut self, sample: LineSample, amount: u64) {
         match self {
             Self::Count(count) => *count = count.saturating_add(amount),
-            Self::Min(least) => *least = lesser(*least, sample.value),
-            Self::Max(most) => *most = greater(*most, sample.value),
+            Self::Min(min) => *min = min_ignoring_nan(*min, sample.value),
+            Self::Max(max) => *max = max_ignoring_nan(*max, sample.value),
             Self::First(first) if sample.compare(first).is_lt() => **first = sample,
             Self::Last(last) if sample.compare(last).is_gt() => **last = sample,
             Self::First(_) | Self::Last(_) => {}
@@ -156,7 +159,7 @@ impl State {
                 mean.0 += 1;
                 mean.1.add(sample.value);
             }
-            Self::Spread(moments) => moments.add(sample.value),
+            Self::Variance(moments) => moments.add(sample.value),
             Self::Values(values) => values.push(sample.value),
             Self::Samples(samples) => samples.push(sample),
         }
@@ -165,9 +168,9 @@ impl State {
     /// Merges `other` into this state. Both must be of the same kind; otherwise, this state is unchanged.
     pub(super) fn merge(&mut self, other: &Self) {
         match (self, other) {
-            (Self::Count(count), Self::Count(more)) => *count = count.saturating_add(*more),
-            (Self::Min(least), Self::Min(other)) => *least = lesser(*least, *other),
-            (Self::Max(most), Self::Max(other)) => *most = greater(*most, *other),
+            (Self::Count(count), Self::Count(other_count)) => *count = count.saturating_add(*other_count),
+            (Self::Min(min), Self::Min(other)) => *min = min_ignoring_nan(*min, *other),
+            (Self::Max(max), Self::Max(other)) => *max = max_ignoring_nan(*max, *other),
             (Self::First(first), Self::First(other)) if other.compare(first).is_lt() => {
                 first.clone_from(other)
             }
@@ -177,25 +180,25 @@ impl State {
                 mean.0 += other.0;
                 mean.1.merge(&other.1);
             }
-            (Self::Spread(moments), Self::Spread(other)) => moments.merge(other),
+            (Self::Variance(moments), Self::Variance(other)) => moments.merge(other),
             (Self::Values(values), Self::Values(other)) => values.extend_from_slice(other),
             (Self::Samples(samples), Self::Samples(other)) => samples.extend_from_slice(other),
             _ => {}
         }
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> StateKind {
         match self {
-            Self::Count(_) => Kind::Count,
-            Self::Min(_) => Kind::Min,
-            Self::Max(_) => Kind::Max,
-            Self::First(_) => Kind::First,
-            Self::Last(_) => Kind::Last,
-            Self::Sum(_) => Kind::Sum,
-            Self::Mean(_) => Kind::Mean,
-            Self::Spread(_) => Kind::Spread,
-            Self::Values(_) => Kind::Values,
-            Self::Samples(_) => Kind::Samples,
+            Self::Count(_) => StateKind::Count,
+            Self::Min(_) => StateKind::Min,
+            Self::Max(_) => StateKind::Max,
+            Self::First(_) => StateKind::First,
+            Self::Last(_) => StateKind::Last,
+            Self::Sum(_) => StateKind::Sum,
+            Self::Mean(_) => StateKind::Mean,
+            Self::Variance(_) => StateKind::Variance,
+            Self::Values(_) => StateKind::Values,
+            Self::Samples(_) => StateKind::Samples,
         }
     }
 
@@ -203,12 +206,14 @@ impl State {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Count(_) | Self::Min(_) | Self::Max(_) => 0,
-            Self::First(_) | Self::Last(_) => size_of::<Sample>(),
+            Self::First(_) | Self::Last(_) => size_of::<LineSample>(),
             Self::Sum(_) => size_of::<ExactSum>(),
             Self::Mean(_) => size_of::<(u64, ExactSum)>(),
-            Self::Spread(_) => size_of::<Moments>(),
+            Self::Variance(_) => size_of::<Moments>(),
             Self::Values(values) => size_of::<Vec<f64>>() + values.capacity() * size_of::<f64>(),
-            Self::Samples(samples) => size_of::<Vec<Sample>>() + samples.capacity() * size_of::<Sample>(),
+            Self::Samples(samples) => {
+                size_of::<Vec<LineSample>>() + samples.capacity() * size_of::<LineSample>()
+            }
         }
     }
 
@@ -227,7 +232,7 @@ impl State {
                 out.u64(mean.0);
                 mean.1.encode(out);
             }
-            Self::Spread(moments) => moments.encode(out),
+            Self::Variance(moments) => moments.encode(out),
             Self::Values(values) => {
                 out.u64(values.len() as u64);
                 out.f64s(values);
@@ -239,25 +244,25 @@ impl State {
         }
     }
 
-    pub(super) fn decode(kind: Kind, input: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub(super) fn decode(kind: StateKind, input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match kind {
-            Kind::Count => Self::Count(input.u64()?),
-            Kind::Min => Self::Min(input.f64()?),
-            Kind::Max => Self::Max(input.f64()?),
-            Kind::First => Self::First(Box::new(Sample::decode(input)?)),
-            Kind::Last => Self::Last(Box::new(Sample::decode(input)?)),
-            Kind::Sum => Self::Sum(Box::new(ExactSum::decode(input)?)),
-            Kind::Mean => Self::Mean(Box::new((input.u64()?, ExactSum::decode(input)?))),
-            Kind::Spread => Self::Spread(Box::new(Moments::decode(input)?)),
-            Kind::Values => {
+            StateKind::Count => Self::Count(input.u64()?),
+            StateKind::Min => Self::Min(input.f64()?),
+            StateKind::Max => Self::Max(input.f64()?),
+            StateKind::First => Self::First(Box::new(LineSample::decode(input)?)),
+            StateKind::Last => Self::Last(Box::new(LineSample::decode(input)?)),
+            StateKind::Sum => Self::Sum(Box::new(ExactSum::decode(input)?)),
+            StateKind::Mean => Self::Mean(Box::new((input.u64()?, ExactSum::decode(input)?))),
+            StateKind::Variance => Self::Variance(Box::new(Moments::decode(input)?)),
+            StateKind::Values => {
                 let count = input.count(size_of::<f64>())?;
                 Self::Values(Box::new(input.f64s(count)?))
             }
-            Kind::Samples => {
+            StateKind::Samples => {
                 // A sample takes at least 10 bytes: one each for the time and the order, and eight for the
                 // value.
                 let count = input.count(10)?;
-                let samples: Result<_, _> = (0..count).map(|_| Sample::decode(input)).collect();
+                let samples: Result<_, _> = (0..count).map(|_| LineSample::decode(input)).collect();
                 Self::Samples(Box::new(samples?))
             }
         })

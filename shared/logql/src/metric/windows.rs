@@ -3,25 +3,30 @@
 
 use tricord_series::StepGrid;
 
-use super::Series;
-use super::folded::{Bucket, Folded};
-use super::key::unpack;
-use super::state::{Sample, State};
+use super::MetricSeries;
+use super::folded::{PartialSeries, StepBucket};
+use super::key::decode_key;
+use super::state::{BucketState, LineSample};
 use crate::ast::{RangeAggregation, RangeOp};
 
 /// Computes the series of a range aggregation, sorted by labels.
-pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
+pub(super) fn finalize_series(
+    range: &RangeAggregation,
+    steps: StepGrid,
+    partial: &PartialSeries,
+) -> Vec<MetricSeries> {
     if range.op == RangeOp::Absent {
-        return absent(range, steps, folded);
+        return absent_series(range, steps, partial);
     }
-    let finish = Finish { op: range.op, seconds: range.range_ns as f64 / 1e9, param: range.param };
-    let mut series: Vec<Series> = folded
+    let finalizer =
+        RangeFinalizer { op: range.op, range_seconds: range.range_ns as f64 / 1e9, param: range.param };
+    let mut series: Vec<MetricSeries> = partial
         .series
         .iter()
-        .map(|series| Series {
+        .map(|series| MetricSeries {
             // Keys were validated when the partial result was decoded.
-            labels: unpack(&series.key).unwrap_or_default(),
-            points: points(&series.buckets, steps, &finish),
+            labels: decode_key(&series.key).unwrap_or_default(),
+            points: window_points(&series.buckets, steps, &finalizer),
         })
         .filter(|series| !series.points.is_empty())
         .collect();
@@ -31,27 +36,31 @@ pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Fold
 
 /// Evaluates `absent_over_time`: the value 1 at every step without lines, labeled with the selector's
 /// equality matchers.
-fn absent(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
+fn absent_series(range: &RangeAggregation, steps: StepGrid, partial: &PartialSeries) -> Vec<MetricSeries> {
     let mut covered: Vec<(u32, u32)> =
-        folded.series.iter().flat_map(|series| series.buckets.iter().map(Bucket::steps)).collect();
+        partial.series.iter().flat_map(|series| series.buckets.iter().map(StepBucket::steps)).collect();
     covered.sort_unstable();
     let mut covered = covered.into_iter().peekable();
-    let mut until = None;
+    let mut covered_until = None;
     let mut is_absent = |step: u64| {
         while let Some((_, to)) = covered.next_if(|(from, _)| u64::from(*from) <= step) {
-            until = until.max(Some(u64::from(to)));
+            covered_until = covered_until.max(Some(u64::from(to)));
         }
-        until.is_none_or(|until| until < step)
+        covered_until.is_none_or(|covered_until| covered_until < step)
     };
     let times = (0..).zip(steps.times()).filter(|(step, _)| is_absent(*step));
     let points: Vec<(i64, f64)> = times.map(|(_, time_ns)| (time_ns, 1.0)).collect();
-    if points.is_empty() { Vec::new() } else { vec![Series { labels: range.log.fixed_labels(), points }] }
+    if points.is_empty() {
+        Vec::new()
+    } else {
+        vec![MetricSeries { labels: range.log.fixed_labels(), points }]
+    }
 }
 
 /// Returns the value at each step whose window contains lines.
-fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64)> {
+fn window_points(buckets: &[StepBucket], steps: StepGrid, finalizer: &RangeFinalizer) -> Vec<(i64, f64)> {
     let mut points = Vec::new();
-    let mut windows = Sliding::new(buckets);
+    let mut windows = SlidingWindow::new(buckets);
     let (mut first, mut next, mut step) = (0, 0, 0);
     while first < buckets.len() {
         // Skip steps without lines.
@@ -69,10 +78,10 @@ fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64
         }
         if first < next {
             let value = match &buckets[first].state {
-                State::Values(_) => finish.quantile(&buckets[first..next]),
-                State::Samples(_) => finish.counter(&buckets[first..next]),
-                state if first + 1 == next => finish.value(state),
-                _ => windows.over(first, next).map_or(f64::NAN, |state| finish.value(&state)),
+                BucketState::Values(_) => finalizer.quantile(&buckets[first..next]),
+                BucketState::Samples(_) => finalizer.counter_rate(&buckets[first..next]),
+                state if first + 1 == next => finalizer.finalize(state),
+                _ => windows.merge_range(first, next).map_or(f64::NAN, |state| finalizer.finalize(&state)),
             };
             points.push((steps.time(step as usize), value));
             step += 1;
@@ -87,99 +96,100 @@ fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64
 /// A pivot splits the window's buckets. For the buckets before the pivot, `front` has the merged state for
 /// every possible window start. The remaining buckets are merged into `back` as the window's end advances.
 /// When the window's start reaches the pivot, the pivot moves to the window's end and `front` is rebuilt.
-struct Sliding<'b> {
-    buckets: &'b [Bucket],
-    border: usize,
+struct SlidingWindow<'b> {
+    buckets: &'b [StepBucket],
+    pivot: usize,
     /// Element `i` is the merged state of the last `i + 1` buckets before the pivot.
-    before: Vec<State>,
-    behind: Option<State>,
+    front: Vec<BucketState>,
+    back: Option<BucketState>,
     end: usize,
 }
 
-impl<'b> Sliding<'b> {
-    fn new(buckets: &'b [Bucket]) -> Self {
-        Self { buckets, border: 0, before: Vec::new(), behind: None, end: 0 }
+impl<'b> SlidingWindow<'b> {
+    fn new(buckets: &'b [StepBucket]) -> Self {
+        Self { buckets, pivot: 0, front: Vec::new(), back: None, end: 0 }
     }
 
     /// Returns the merged state of the buckets `first..next`. Neither index may decrease between calls.
-    fn over(&mut self, first: usize, next: usize) -> Option<State> {
-        if first >= self.border {
-            (self.border, self.end, self.behind) = (next, next, None);
-            self.before.clear();
+    fn merge_range(&mut self, first: usize, next: usize) -> Option<BucketState> {
+        if first >= self.pivot {
+            (self.pivot, self.end, self.back) = (next, next, None);
+            self.front.clear();
             for bucket in self.buckets[first..next].iter().rev() {
                 let mut state = bucket.state.clone();
-                if let Some(later) = self.before.last() {
+                if let Some(later) = self.front.last() {
                     state.merge(later);
                 }
-                self.before.push(state);
+                self.front.push(state);
             }
         }
         for bucket in &self.buckets[self.end..next] {
-            match &mut self.behind {
+            match &mut self.back {
                 Some(state) => state.merge(&bucket.state),
-                None => self.behind = Some(bucket.state.clone()),
+                None => self.back = Some(bucket.state.clone()),
             }
         }
         self.end = next;
-        let mut state = self.before.get(self.border - 1 - first)?.clone();
-        if let Some(behind) = &self.behind {
-            state.merge(behind);
+        let mut state = self.front.get(self.pivot - 1 - first)?.clone();
+        if let Some(back) = &self.back {
+            state.merge(back);
         }
         Some(state)
     }
 }
 
 /// Computes the value of a range function from the state of a window.
-struct Finish {
+struct RangeFinalizer {
     op: RangeOp,
-    seconds: f64,
+    range_seconds: f64,
     param: Option<f64>,
 }
 
-impl Finish {
-    fn value(&self, state: &State) -> f64 {
+impl RangeFinalizer {
+    fn finalize(&self, state: &BucketState) -> f64 {
         let value = match state {
-            State::Count(count) => *count as f64,
-            State::Min(value) | State::Max(value) => *value,
-            State::First(sample) | State::Last(sample) => sample.value,
-            State::Sum(sum) => sum.value(),
-            State::Mean(mean) => mean.1.mean(mean.0),
-            State::Spread(moments) if self.op == RangeOp::Stddev => moments.deviation(),
-            State::Spread(moments) => moments.variance(),
-            State::Values(_) | State::Samples(_) => f64::NAN,
+            BucketState::Count(count) => *count as f64,
+            BucketState::Min(value) | BucketState::Max(value) => *value,
+            BucketState::First(sample) | BucketState::Last(sample) => sample.value,
+            BucketState::Sum(sum) => sum.value(),
+            BucketState::Mean(mean) => mean.1.mean(mean.0),
+            BucketState::Variance(moments) if self.op == RangeOp::Stddev => moments.std_dev(),
+            BucketState::Variance(moments) => moments.variance(),
+            BucketState::Values(_) | BucketState::Samples(_) => f64::NAN,
         };
-        if matches!(self.op, RangeOp::Rate | RangeOp::BytesRate) { value / self.seconds } else { value }
+        if matches!(self.op, RangeOp::Rate | RangeOp::BytesRate) { value / self.range_seconds } else { value }
     }
 
     /// Computes the quantile, with linear interpolation between the two nearest values.
-    fn quantile(&self, buckets: &[Bucket]) -> f64 {
+    fn quantile(&self, buckets: &[StepBucket]) -> f64 {
         let mut values = Vec::new();
         for bucket in buckets {
-            if let State::Values(more) = &bucket.state {
-                values.extend_from_slice(more);
+            if let BucketState::Values(bucket_values) = &bucket.state {
+                values.extend_from_slice(bucket_values);
             }
         }
         tricord_promql::value::quantile(self.param.unwrap_or(f64::NAN), &mut values)
     }
 
     /// Computes the per-second increase of a counter, corrected for resets.
-    fn counter(&self, buckets: &[Bucket]) -> f64 {
-        let mut samples: Vec<Sample> = Vec::new();
+    fn counter_rate(&self, buckets: &[StepBucket]) -> f64 {
+        let mut samples: Vec<LineSample> = Vec::new();
         for bucket in buckets {
-            if let State::Samples(more) = &bucket.state {
-                samples.extend_from_slice(more);
+            if let BucketState::Samples(bucket_values) = &bucket.state {
+                samples.extend_from_slice(bucket_values);
             }
         }
-        samples.sort_by(Sample::compare);
+        samples.sort_by(LineSample::compare);
         let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return f64::NAN };
         let resets =
             samples.windows(2).filter(|pair| pair[1].value < pair[0].value).map(|pair| pair[0].value);
         let increase = last.value - first.value + resets.sum::<f64>();
-        let spanned = last.time_ns.saturating_sub(first.time_ns) as f64 / 1e9;
+        let sampled_seconds = last.time_ns.saturating_sub(first.time_ns) as f64 / 1e9;
         // Loki intends to extrapolate to the full range as Prometheus does, but treats nanoseconds as
         // milliseconds, so only a millionth of the extrapolation remains. This reproduces the error in order
         // to return the same results.
-        let share = if spanned > 0.0 { self.seconds / spanned / 1e6 } else { 0.0 };
-        increase * (1.0 + share) / self.seconds
+        let extrapolation =
+            if sampled_seconds > 0.0 { self.range_seconds / sampled_seconds / 1e6 } else { 0.0 };
+        increase * (1.0 + extrapolation) / self.range_seconds
     }
 }

@@ -1,6 +1,6 @@
 //! Validates the selectors, regexes, templates and patterns of a syntactically correct query.
 
-use super::{MAX_REGEXES, ParseError, Parsed, path, pattern};
+use super::{MAX_REGEXES, ParseError, ParseResult, path, pattern};
 use crate::ast::{
     Expr, Extraction, LabelFilter, LabelFormat, LabelValue, LineFilter, LineNeedle, LineOp, LogExpr,
     MetricExpr, Parser, Stage,
@@ -9,83 +9,85 @@ use crate::template::Template;
 
 /// Validates every log expression in `expr`. `regex_count` is the number of regexes that parsing already
 /// compiled.
-pub(super) fn check(expr: &Expr, mut regexes: usize) -> Parsed<()> {
+pub(super) fn validate_query(expr: &Expr, mut regex_count: usize) -> ParseResult<()> {
     match expr {
-        Expr::Log(log) => check_log(log, &mut regexes),
-        Expr::Metric(metric) => check_metric(metric, &mut regexes),
+        Expr::Log(log) => check_log(log, &mut regex_count),
+        Expr::Metric(metric) => check_metric(metric, &mut regex_count),
     }
 }
 
 /// Fails if `regex_count` exceeds [`MAX_REGEXES`].
-pub(super) fn count(regexes: usize) -> Parsed<()> {
-    if regexes <= MAX_REGEXES {
+pub(super) fn check_regex_count(regex_count: usize) -> ParseResult<()> {
+    if regex_count <= MAX_REGEXES {
         return Ok(());
     }
-    Err(ParseError::anywhere(format!("more than {MAX_REGEXES} regular expressions")))
+    Err(ParseError::without_position(format!("more than {MAX_REGEXES} regular expressions")))
 }
 
-fn check_metric(metric: &MetricExpr, regexes: &mut usize) -> Parsed<()> {
+fn check_metric(metric: &MetricExpr, regex_count: &mut usize) -> ParseResult<()> {
     match metric {
         MetricExpr::Range(range) => {
-            check_log(&range.log, regexes)?;
+            check_log(&range.log, regex_count)?;
             let filters = range.unwrap.iter().flat_map(|unwrap| &unwrap.filters);
             for filter in filters {
-                check_filter(filter).map_err(|error| in_stage(format!("| {filter}"), error))?;
+                check_label_filter(filter).map_err(|error| stage_error(format!("| {filter}"), error))?;
             }
             Ok(())
         }
-        MetricExpr::Vector(vector) => check_metric(&vector.expr, regexes),
+        MetricExpr::Vector(vector) => check_metric(&vector.expr, regex_count),
         MetricExpr::Binary(binary) => {
-            check_metric(&binary.left, regexes)?;
-            check_metric(&binary.right, regexes)
+            check_metric(&binary.left, regex_count)?;
+            check_metric(&binary.right, regex_count)
         }
-        MetricExpr::LabelReplace(replace) => check_metric(&replace.expr, regexes),
+        MetricExpr::LabelReplace(replace) => check_metric(&replace.expr, regex_count),
         MetricExpr::Number(_) | MetricExpr::VectorOf(_) => Ok(()),
     }
 }
 
-fn in_stage(stage: impl std::fmt::Display, error: String) -> ParseError {
-    ParseError::anywhere(format!("stage '{stage}' : {error}"))
+fn stage_error(stage: impl std::fmt::Display, error: String) -> ParseError {
+    ParseError::without_position(format!("stage '{stage}' : {error}"))
 }
 
-fn check_log(log: &LogExpr, regexes: &mut usize) -> Parsed<()> {
+fn check_log(log: &LogExpr, regex_count: &mut usize) -> ParseResult<()> {
     // A selector that would match every stream is almost certainly a mistake.
     if log.matchers.iter().all(tricord_model::Matcher::matches_empty) {
-        return Err(ParseError::anywhere(
+        return Err(ParseError::without_position(
             "queries require at least one regexp or equality matcher that does not have an empty-compatible value. \
              For instance, app=~\".*\" does not meet this requirement, but app=~\".+\" will",
         ));
     }
     for stage in &log.stages {
         let result = match stage {
-            Stage::Line(filter) => check_line(filter, regexes)?,
+            Stage::Line(filter) => check_line_filter(filter, regex_count)?,
             Stage::Parser(Parser::Regexp(regex)) => {
-                *regexes += 1;
-                count(*regexes)?;
-                check_regexp(regex)
-                    .map_err(|error| ParseError::anywhere(format!("invalid regexp parser: {error}")))?;
+                *regex_count += 1;
+                check_regex_count(*regex_count)?;
+                check_regexp(regex).map_err(|error| {
+                    ParseError::without_position(format!("invalid regexp parser: {error}"))
+                })?;
                 Ok(())
             }
             Stage::Parser(Parser::Pattern(text)) => {
-                pattern::check_parser(text)
-                    .map_err(|error| ParseError::anywhere(format!("invalid pattern parser: {error}")))?;
+                pattern::check_parser(text).map_err(|error| {
+                    ParseError::without_position(format!("invalid pattern parser: {error}"))
+                })?;
                 Ok(())
             }
-            Stage::Parser(Parser::Json(fields)) => check_paths(fields, path::json),
-            Stage::Parser(Parser::Logfmt { fields, .. }) => check_paths(fields, path::logfmt),
-            Stage::Label(filter) => check_filter(filter),
+            Stage::Parser(Parser::Json(fields)) => check_paths(fields, path::parse_json_path),
+            Stage::Parser(Parser::Logfmt { fields, .. }) => check_paths(fields, path::parse_logfmt_key),
+            Stage::Label(filter) => check_label_filter(filter),
             Stage::LineFormat(template) => {
                 Template::parse(template).map(drop).map_err(|error| format!("invalid line template: {error}"))
             }
             Stage::LabelFormat(formats) => check_formats(formats),
             Stage::Parser(Parser::Unpack) | Stage::Decolorize | Stage::Drop(_) | Stage::Keep(_) => Ok(()),
         };
-        result.map_err(|error| in_stage(stage, error))?;
+        result.map_err(|error| stage_error(stage, error))?;
     }
     Ok(())
 }
 
-fn check_line(filter: &LineFilter, regexes: &mut usize) -> Parsed<Result<(), String>> {
+fn check_line_filter(filter: &LineFilter, regex_count: &mut usize) -> ParseResult<Result<(), String>> {
     for needle in &filter.any {
         let result = match (needle, filter.op) {
             (LineNeedle::Ip(text), LineOp::Contains | LineOp::NotContains) => pattern::check_ip(text),
@@ -93,8 +95,8 @@ fn check_line(filter: &LineFilter, regexes: &mut usize) -> Parsed<Result<(), Str
             (LineNeedle::Text(_), LineOp::Contains | LineOp::NotContains) => Ok(()),
             (LineNeedle::Text(text), LineOp::Pattern | LineOp::NotPattern) => pattern::check_filter(text),
             (LineNeedle::Text(text), LineOp::Matches | LineOp::NotMatches) => {
-                *regexes += 1;
-                count(*regexes)?;
+                *regex_count += 1;
+                check_regex_count(*regex_count)?;
                 tricord_model::compile_search(text).map(drop).map_err(|error| error.to_string())
             }
         };
@@ -105,12 +107,12 @@ fn check_line(filter: &LineFilter, regexes: &mut usize) -> Parsed<Result<(), Str
     Ok(Ok(()))
 }
 
-fn check_filter(filter: &LabelFilter) -> Result<(), String> {
+fn check_label_filter(filter: &LabelFilter) -> Result<(), String> {
     match filter {
         LabelFilter::Ip { pattern, .. } => pattern::check_ip(pattern),
         LabelFilter::And(left, right) | LabelFilter::Or(left, right) => {
-            check_filter(left)?;
-            check_filter(right)
+            check_label_filter(left)?;
+            check_label_filter(right)
         }
         LabelFilter::Text(_)
         | LabelFilter::Number(..)
@@ -119,16 +121,16 @@ fn check_filter(filter: &LabelFilter) -> Result<(), String> {
     }
 }
 
-fn check_paths<T>(fields: &[Extraction], read: fn(&str) -> Result<T, String>) -> Result<(), String> {
-    fields.iter().try_for_each(|field| read(&field.path).map(drop))
+fn check_paths<T>(fields: &[Extraction], parse_path: fn(&str) -> Result<T, String>) -> Result<(), String> {
+    fields.iter().try_for_each(|field| parse_path(&field.path).map(drop))
 }
 
 fn check_formats(formats: &[LabelFormat]) -> Result<(), String> {
-    for (at, LabelFormat { label, value }) in formats.iter().enumerate() {
+    for (index, LabelFormat { label, value }) in formats.iter().enumerate() {
         if label == "__error__" {
             return Err(format!("{label} cannot be formatted"));
         }
-        if formats[..at].iter().any(|before| before.label == *label) {
+        if formats[..index].iter().any(|earlier| earlier.label == *label) {
             return Err(format!("multiple label name '{label}' not allowed in a single format operation"));
         }
         if let LabelValue::Template(template) = value {
@@ -153,9 +155,9 @@ fn check_regexp(regex: &str) -> Result<(), String> {
         }
         // The regex engine rejects some group names that Go accepts. Loki rejects them too, so use Loki's
         // messages.
-        let wrong = names.iter().find(|name| name.starts_with(|c: char| c.is_ascii_digit()));
-        let repeated = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name));
-        match (wrong, repeated) {
+        let invalid = names.iter().find(|name| name.starts_with(|c: char| c.is_ascii_digit()));
+        let repeated = names.iter().enumerate().find(|(index, name)| names[..*index].contains(name));
+        match (invalid, repeated) {
             (Some(name), _) => format!("invalid extracted label name '{name}'"),
             (_, Some((_, name))) => format!("duplicate extracted label name '{name}'"),
             _ => error.to_string(),

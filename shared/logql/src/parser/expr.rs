@@ -1,20 +1,20 @@
 //! Parses metric expressions: binary operators, vector aggregations and functions.
 
-use super::{ParseError, Parsed, Parser, literal};
+use super::{ParseError, ParseResult, Parser, literal};
 use crate::ast::{
-    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, Matching, MetricExpr, Side,
-    VectorAggregation, VectorOp,
+    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, MetricExpr, Side, VectorAggregation,
+    VectorMatching, VectorOp,
 };
-use crate::parser::lexer::Kind;
+use crate::parser::lexer::TokenKind;
 
 /// `bool on (a) group_left (b)`
-type Modifiers = (bool, Option<Matching>);
+type BinaryModifiers = (bool, Option<VectorMatching>);
 
 /// An expression and the height of its tree. The box keeps the stack frames of the recursion small.
-type Tall = (Box<Expr>, usize);
+type ExprWithHeight = (Box<Expr>, usize);
 
 /// The binary operators, from lowest to highest precedence. `^` has a higher precedence than all of them.
-const LEVELS: [&[(&str, BinaryOp)]; 5] = [
+const PRECEDENCE_LEVELS: [&[(&str, BinaryOp)]; 5] = [
     &[("or", BinaryOp::Or)],
     &[("and", BinaryOp::And), ("unless", BinaryOp::Unless)],
     &[
@@ -30,53 +30,53 @@ const LEVELS: [&[(&str, BinaryOp)]; 5] = [
 ];
 
 impl Parser<'_> {
-    pub(super) fn expr(&mut self) -> Parsed<Box<Expr>> {
-        self.nested(|parser| parser.binary(0))
+    pub(super) fn parse_expr(&mut self) -> ParseResult<Box<Expr>> {
+        self.nested(|parser| parser.parse_binary(0))
     }
 
     /// Parses left-associative operators with a precedence of at least `level`.
-    fn binary(&mut self, level: usize) -> Parsed<Box<Expr>> {
-        let mut left = self.power()?;
-        while let Some((op, found)) = self.operator().filter(|(_, found)| *found >= level) {
+    fn parse_binary(&mut self, level: usize) -> ParseResult<Box<Expr>> {
+        let mut left = self.parse_power()?;
+        while let Some((op, op_level)) = self.peek_operator().filter(|(_, op_level)| *op_level >= level) {
             self.bump();
             let height = self.height;
-            let modifiers = self.modifiers()?;
-            let right = self.binary(found + 1)?;
-            left = self.join(op, modifiers, (left, height), (right, self.height))?;
+            let modifiers = self.parse_modifiers()?;
+            let right = self.parse_binary(op_level + 1)?;
+            left = self.build_binary(op, modifiers, (left, height), (right, self.height))?;
         }
         Ok(left)
     }
 
-    fn operator(&self) -> Option<(BinaryOp, usize)> {
-        let Kind::Word(word) = self.peek() else { return None };
-        LEVELS.iter().enumerate().find_map(|(level, operators)| {
+    fn peek_operator(&self) -> Option<(BinaryOp, usize)> {
+        let TokenKind::Word(word) = self.peek() else { return None };
+        PRECEDENCE_LEVELS.iter().enumerate().find_map(|(level, operators)| {
             operators.iter().find(|(text, _)| text == word).map(|(_, op)| (*op, level))
         })
     }
 
     /// Parses the right-associative chain `a ^ b ^ c`. It uses a loop to avoid deep recursion on long chains.
-    fn power(&mut self) -> Parsed<Box<Expr>> {
-        let mut last = (self.operand()?, self.height);
-        let mut before: Vec<(Tall, Modifiers)> = Vec::new();
+    fn parse_power(&mut self) -> ParseResult<Box<Expr>> {
+        let mut last = (self.parse_operand()?, self.height);
+        let mut pending: Vec<(ExprWithHeight, BinaryModifiers)> = Vec::new();
         while self.eat("^") {
-            let modifiers = self.modifiers()?;
-            let next = (self.operand()?, self.height);
-            before.push((std::mem::replace(&mut last, next), modifiers));
+            let modifiers = self.parse_modifiers()?;
+            let next = (self.parse_operand()?, self.height);
+            pending.push((std::mem::replace(&mut last, next), modifiers));
         }
-        while let Some((left, modifiers)) = before.pop() {
-            last = (self.join(BinaryOp::Pow, modifiers, left, last)?, self.height);
+        while let Some((left, modifiers)) = pending.pop() {
+            last = (self.build_binary(BinaryOp::Pow, modifiers, left, last)?, self.height);
         }
         self.height = last.1;
         Ok(last.0)
     }
 
-    fn modifiers(&mut self) -> Parsed<Modifiers> {
+    fn parse_modifiers(&mut self) -> ParseResult<BinaryModifiers> {
         let return_bool = self.eat("bool");
         let on = self.eat("on");
         if !on && !self.eat("ignoring") {
             return Ok((return_bool, None));
         }
-        let labels = self.labels()?;
+        let labels = self.parse_label_list()?;
         let side = if self.eat("group_left") {
             Some(Side::Left)
         } else if self.eat("group_right") {
@@ -85,140 +85,142 @@ impl Parser<'_> {
             None
         };
         let group = match side {
-            Some(side) if self.is_at("(") => Some((side, self.labels()?)),
+            Some(side) if self.is_at("(") => Some((side, self.parse_label_list()?)),
             Some(side) => Some((side, Vec::new())),
             None => None,
         };
-        Ok((return_bool, Some(Matching { on, labels, group })))
+        Ok((return_bool, Some(VectorMatching { on, labels, group })))
     }
 
-    fn join(
+    fn build_binary(
         &mut self,
         op: BinaryOp,
-        (return_bool, matching): Modifiers,
-        (left, left_height): Tall,
-        (right, right_height): Tall,
-    ) -> Parsed<Box<Expr>> {
-        let number = |side: &str, expr: Box<Expr>| match *expr {
+        (return_bool, matching): BinaryModifiers,
+        (left, left_height): ExprWithHeight,
+        (right, right_height): ExprWithHeight,
+    ) -> ParseResult<Box<Expr>> {
+        let expect_metric_operand = |side: &str, expr: Box<Expr>| match *expr {
             Expr::Metric(metric) => Ok(metric),
             Expr::Log(log) => {
                 let kind = if log.stages.is_empty() { "MatchersExpr" } else { "PipelineExpr" };
                 let op = op.as_str();
                 let message =
                     format!("unexpected type for {side} leg of binary operation ({op}): *syntax.{kind}");
-                Err(ParseError::anywhere(message))
+                Err(ParseError::without_position(message))
             }
         };
-        let (left, right) = (number("left", left)?, number("right", right)?);
+        let (left, right) = (expect_metric_operand("left", left)?, expect_metric_operand("right", right)?);
         if matches!(op, BinaryOp::Or | BinaryOp::And | BinaryOp::Unless) {
             for (side, leg) in [("left", &left), ("right", &right)] {
-                if let Some(value) = first_number(leg) {
+                if let Some(value) = first_literal(leg) {
                     let op = op.as_str();
-                    return Err(ParseError::anywhere(format!(
+                    return Err(ParseError::without_position(format!(
                         "unexpected literal for {side} leg of logical/set binary operation ({op}): {value:.6}"
                     )));
                 }
             }
         }
-        self.grow(left_height.max(right_height))?;
+        self.record_height(left_height.max(right_height))?;
         let binary = Binary { op, left, right, return_bool, matching };
         Ok(Box::new(Expr::Metric(MetricExpr::Binary(Box::new(binary)))))
     }
 
-    fn operand(&mut self) -> Parsed<Box<Expr>> {
+    fn parse_operand(&mut self) -> ParseResult<Box<Expr>> {
         self.height = 1;
         match *self.peek() {
-            Kind::Word("(") => {
+            TokenKind::Word("(") => {
                 self.bump();
-                let inner = self.expr()?;
+                let inner = self.parse_expr()?;
                 self.expect(")", "")?;
                 Ok(inner)
             }
-            Kind::Function("label_replace") => self.label_replace(),
-            Kind::Function(name) => match vector_op(name) {
-                Some(op) => self.vector(op),
-                None => self.leaf(),
+            TokenKind::Function("label_replace") => self.parse_label_replace(),
+            TokenKind::Function(name) => match lookup_vector_op(name) {
+                Some(op) => self.parse_vector_aggregation(op),
+                None => self.parse_leaf(),
             },
-            _ => self.leaf(),
+            _ => self.parse_leaf(),
         }
     }
 
     /// Parses an operand that has no nested metric expression.
-    fn leaf(&mut self) -> Parsed<Box<Expr>> {
+    fn parse_leaf(&mut self) -> ParseResult<Box<Expr>> {
         let metric = match *self.peek() {
-            Kind::Word("{") => return Ok(Box::new(Expr::Log(self.log()?))),
-            Kind::Word("+" | "-") | Kind::Number(_) => MetricExpr::Number(self.signed("")?),
-            Kind::Function("vector") => {
+            TokenKind::Word("{") => return Ok(Box::new(Expr::Log(self.parse_log_expr()?))),
+            TokenKind::Word("+" | "-") | TokenKind::Number(_) => {
+                MetricExpr::Number(self.parse_signed_number("")?)
+            }
+            TokenKind::Function("vector") => {
                 self.bump();
                 self.expect("(", "(")?;
-                let value = float(self.number("NUMBER")?)?;
+                let value = parse_float_literal(self.expect_number("NUMBER")?)?;
                 self.expect(")", ")")?;
                 MetricExpr::VectorOf(value)
             }
-            Kind::Function("variants") => {
+            TokenKind::Function("variants") => {
                 return Err(ParseError("multi variant queries are disabled for this instance".to_owned()));
             }
-            Kind::Function(name) => match super::range::range_op(name) {
-                Some(op) => MetricExpr::Range(self.range(op)?),
-                None => return Err(self.unexpected("")),
+            TokenKind::Function(name) => match super::range::lookup_range_op(name) {
+                Some(op) => MetricExpr::Range(self.parse_range_aggregation(op)?),
+                None => return Err(self.unexpected_token("")),
             },
-            _ => return Err(self.unexpected("")),
+            _ => return Err(self.unexpected_token("")),
         };
         Ok(Box::new(Expr::Metric(metric)))
     }
 
     /// Parses a number with an optional sign.
-    pub(super) fn signed(&mut self, expected: &str) -> Parsed<f64> {
+    pub(super) fn parse_signed_number(&mut self, expected: &str) -> ParseResult<f64> {
         let negative = self.eat("-");
         let expected = if negative || self.eat("+") { "NUMBER" } else { expected };
-        let value = float(self.number(expected)?)?;
+        let value = parse_float_literal(self.expect_number(expected)?)?;
         Ok(if negative { -value } else { value })
     }
 
     /// Requires a metric expression. As in Loki, the error for a log query points at the following token.
-    fn metric(&self, expr: Expr) -> Parsed<Box<MetricExpr>> {
+    fn require_metric(&self, expr: Expr) -> ParseResult<Box<MetricExpr>> {
         match expr {
             Expr::Metric(metric) => Ok(Box::new(metric)),
-            Expr::Log(_) => Err(self.unexpected("")),
+            Expr::Log(_) => Err(self.unexpected_token("")),
         }
     }
 
-    fn vector(&mut self, op: VectorOp) -> Parsed<Box<Expr>> {
+    fn parse_vector_aggregation(&mut self, op: VectorOp) -> ParseResult<Box<Expr>> {
         self.bump();
-        let grouping = self.grouping()?;
+        let grouping = self.parse_grouping()?;
         self.expect("(", "(")?;
-        let param = match (self.peek(), self.ahead(1)) {
-            (Kind::Number(text), Kind::Word(",")) => Some(*text),
+        let param = match (self.peek(), self.lookahead(1)) {
+            (TokenKind::Number(text), TokenKind::Word(",")) => Some(*text),
             _ => None,
         };
         if param.is_some() {
             self.bump();
             self.bump();
         }
-        let expr = self.expr()?;
-        self.end_of_vector(op, param, grouping, *expr)
+        let expr = self.parse_expr()?;
+        self.finish_vector_aggregation(op, param, grouping, *expr)
     }
 
-    fn end_of_vector(
+    fn finish_vector_aggregation(
         &mut self,
         op: VectorOp,
         param: Option<&str>,
         mut grouping: Option<Grouping>,
         expr: Expr,
-    ) -> Parsed<Box<Expr>> {
-        let expr = self.metric(expr)?;
-        self.grow(self.height)?;
+    ) -> ParseResult<Box<Expr>> {
+        let expr = self.require_metric(expr)?;
+        self.record_height(self.height)?;
         self.expect(")", "")?;
         if grouping.is_none() {
-            grouping = self.grouping()?;
+            grouping = self.parse_grouping()?;
         }
-        let param = vector_param(op, param).map_err(ParseError::anywhere)?;
+        let param = parse_vector_param(op, param).map_err(ParseError::without_position)?;
         match op {
             VectorOp::Sort | VectorOp::SortDesc if grouping.is_some() => {
-                Err(ParseError::anywhere("sort and sort_desc doesn't allow grouping by"))
+                Err(ParseError::without_position("sort and sort_desc doesn't allow grouping by"))
             }
             VectorOp::ApproxTopk if grouping.is_some() => {
-                Err(ParseError::anywhere("grouping not allowed for approx_topk aggregation"))
+                Err(ParseError::without_position("grouping not allowed for approx_topk aggregation"))
             }
             _ => {
                 let vector = VectorAggregation { op, param, expr, grouping };
@@ -228,59 +230,60 @@ impl Parser<'_> {
     }
 
     /// Parses an optional `by (a)` or `without (a)` clause.
-    pub(super) fn grouping(&mut self) -> Parsed<Option<Grouping>> {
+    pub(super) fn parse_grouping(&mut self) -> ParseResult<Option<Grouping>> {
         let without = self.eat("without");
         if !without && !self.eat("by") {
             return Ok(None);
         }
-        Ok(Some(Grouping { without, labels: self.labels()? }))
+        Ok(Some(Grouping { without, labels: self.parse_label_list()? }))
     }
 
-    fn label_replace(&mut self) -> Parsed<Box<Expr>> {
+    fn parse_label_replace(&mut self) -> ParseResult<Box<Expr>> {
         self.bump();
         self.expect("(", "(")?;
-        let expr = self.expr()?;
-        self.end_of_label_replace(*expr)
+        let expr = self.parse_expr()?;
+        self.finish_label_replace(*expr)
     }
 
-    fn end_of_label_replace(&mut self, expr: Expr) -> Parsed<Box<Expr>> {
-        let expr = *self.metric(expr)?;
-        self.grow(self.height)?;
-        let mut texts = [const { String::new() }; 4];
-        for (at, text) in texts.iter_mut().enumerate() {
-            self.expect(",", if at == 0 { "" } else { "," })?;
-            *text = self.string("STRING")?;
+    fn finish_label_replace(&mut self, expr: Expr) -> ParseResult<Box<Expr>> {
+        let expr = *self.require_metric(expr)?;
+        self.record_height(self.height)?;
+        let mut args = [const { String::new() }; 4];
+        for (index, text) in args.iter_mut().enumerate() {
+            self.expect(",", if index == 0 { "" } else { "," })?;
+            *text = self.expect_string("STRING")?;
         }
         self.expect(")", ")")?;
-        let [dst, replacement, src, regex] = texts;
-        self.regexes += 1;
-        super::check::count(self.regexes)?;
-        tricord_model::compile_anchored(&regex)
-            .map_err(|error| ParseError::anywhere(format!("invalid regex in label_replace: {error}")))?;
+        let [dst, replacement, src, regex] = args;
+        self.regex_count += 1;
+        super::check::check_regex_count(self.regex_count)?;
+        tricord_model::compile_anchored(&regex).map_err(|error| {
+            ParseError::without_position(format!("invalid regex in label_replace: {error}"))
+        })?;
         let replace = LabelReplace { expr, dst, replacement, src, regex };
         Ok(Box::new(Expr::Metric(MetricExpr::LabelReplace(Box::new(replace)))))
     }
 }
 
 /// Converts a number token to its value.
-pub(super) fn float(text: &str) -> Parsed<f64> {
-    literal::float(text)
-        .map_err(|error| ParseError::anywhere(format!("unable to parse literal as a float: {error}")))
+pub(super) fn parse_float_literal(text: &str) -> ParseResult<f64> {
+    literal::parse_float(text)
+        .map_err(|error| ParseError::without_position(format!("unable to parse literal as a float: {error}")))
 }
 
 /// Returns the leftmost literal of an expression that consists only of literals.
-fn first_number(expr: &MetricExpr) -> Option<f64> {
+fn first_literal(expr: &MetricExpr) -> Option<f64> {
     match expr {
         MetricExpr::Number(value) => Some(*value),
         MetricExpr::Binary(binary) => {
-            first_number(&binary.left).filter(|_| first_number(&binary.right).is_some())
+            first_literal(&binary.left).filter(|_| first_literal(&binary.right).is_some())
         }
         _ => None,
     }
 }
 
 /// Parses the `k` parameter. `topk`, `bottomk` and `approx_topk` require it, and other operators reject it.
-fn vector_param(op: VectorOp, param: Option<&str>) -> Result<Option<u64>, String> {
+fn parse_vector_param(op: VectorOp, param: Option<&str>) -> Result<Option<u64>, String> {
     let name = op.as_str();
     if !matches!(op, VectorOp::Topk | VectorOp::Bottomk | VectorOp::ApproxTopk) {
         return match param {
@@ -296,7 +299,7 @@ fn vector_param(op: VectorOp, param: Option<&str>) -> Result<Option<u64>, String
     }
 }
 
-fn vector_op(name: &str) -> Option<VectorOp> {
+fn lookup_vector_op(name: &str) -> Option<VectorOp> {
     let all = [
         VectorOp::Sum,
         VectorOp::Avg,

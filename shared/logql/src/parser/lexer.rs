@@ -5,11 +5,11 @@ use super::literal;
 
 /// The type and value of a token.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Kind<'a> {
+pub(super) enum TokenKind<'a> {
     /// The end of the input.
     End,
     /// Invalid input, with the error message. This is always the last token.
-    Wrong(String),
+    Error(String),
     Ident(&'a str),
     Str(String),
     /// The source text of a number.
@@ -31,12 +31,12 @@ pub(super) enum Kind<'a> {
 /// A token and its position in the query.
 #[derive(Clone, Debug)]
 pub(super) struct Token<'a> {
-    pub(super) kind: Kind<'a>,
+    pub(super) kind: TokenKind<'a>,
     /// The byte offset of the token.
     pub(super) start: usize,
     /// Whether Loki assembles this token from several scanner tokens. It reports errors at such tokens "at
     /// line 0".
-    pub(super) joined: bool,
+    pub(super) is_composite: bool,
 }
 
 const FLAGS: [&str; 2] = ["--strict", "--keep-empty"];
@@ -110,94 +110,100 @@ const FUNCTIONS: [&str; 34] = [
     "vector",
 ];
 
-/// Splits a query into tokens. The last token is [`Kind::End`] or [`TokenKind::Error`].
+/// Splits a query into tokens. The last token is [`TokenKind::End`] or [`TokenKind::Error`].
 pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::with_capacity(input.len() / 4 + 2);
-    let mut at = 0;
+    let mut offset = 0;
     loop {
-        let (start, read) = match skip_blanks(input, at) {
-            Ok(start) => (start, next(input, start)),
-            Err((start, message)) => (start, Read { kind: Kind::Wrong(message), end: start, joined: false }),
+        let (start, lexed) = match skip_whitespace_and_comments(input, offset) {
+            Ok(start) => (start, lex_token(input, start)),
+            Err((start, message)) => {
+                (start, LexedToken { kind: TokenKind::Error(message), end: start, is_composite: false })
+            }
         };
-        let last = matches!(read.kind, Kind::End | Kind::Wrong(_));
-        tokens.push(Token { kind: read.kind, start, joined: read.joined });
-        if last {
+        let is_last = matches!(lexed.kind, TokenKind::End | TokenKind::Error(_));
+        tokens.push(Token { kind: lexed.kind, start, is_composite: lexed.is_composite });
+        if is_last {
             break;
         }
-        at = read.end;
+        offset = lexed.end;
     }
-    name_functions(&mut tokens);
+    mark_function_names(&mut tokens);
     tokens
 }
 
 /// A token and the byte offset of its end.
-struct Read<'a> {
-    kind: Kind<'a>,
+struct LexedToken<'a> {
+    kind: TokenKind<'a>,
     end: usize,
-    joined: bool,
+    is_composite: bool,
 }
 
 /// Returns the offset of the next token. Fails with the offset and a message if a block comment is
 /// unterminated.
-fn skip_blanks(input: &str, mut at: usize) -> Result<usize, (usize, String)> {
+fn skip_whitespace_and_comments(input: &str, mut offset: usize) -> Result<usize, (usize, String)> {
     loop {
-        let rest = &input[at..];
-        let blanks = rest.len() - rest.trim_start_matches([' ', '\t', '\n', '\r']).len();
-        if blanks > 0 {
-            at += blanks;
+        let rest = &input[offset..];
+        let whitespace_len = rest.len() - rest.trim_start_matches([' ', '\t', '\n', '\r']).len();
+        if whitespace_len > 0 {
+            offset += whitespace_len;
         } else if rest.starts_with('#') || rest.starts_with("//") {
-            at += rest.find('\n').unwrap_or(rest.len());
+            offset += rest.find('\n').unwrap_or(rest.len());
         } else if rest.starts_with("/*") {
             let end = rest.get(2..).and_then(|inner| inner.find("*/"));
-            at += end.ok_or_else(|| (at, "comment not terminated".to_owned()))? + 4;
+            offset += end.ok_or_else(|| (offset, "comment not terminated".to_owned()))? + 4;
         } else {
-            return Ok(at);
+            return Ok(offset);
         }
     }
 }
 
-fn next(input: &str, start: usize) -> Read<'_> {
+fn lex_token(input: &str, start: usize) -> LexedToken<'_> {
     let rest = &input[start..];
-    let Some(first) = rest.chars().next() else { return Read { kind: Kind::End, end: start, joined: false } };
-    let read = |kind, len: usize, joined| Read { kind, end: start + len, joined };
-    let string = |result: Result<(String, usize), String>| match result {
-        Ok((text, len)) => read(Kind::Str(text), len, false),
-        Err(message) => read(Kind::Wrong(message), 0, false),
+    let Some(first) = rest.chars().next() else {
+        return LexedToken { kind: TokenKind::End, end: start, is_composite: false };
+    };
+    let token = |kind, len: usize, is_composite| LexedToken { kind, end: start + len, is_composite };
+    let string_token = |result: Result<(String, usize), String>| match result {
+        Ok((text, len)) => token(TokenKind::Str(text), len, false),
+        Err(message) => token(TokenKind::Error(message), 0, false),
     };
     match first {
-        '"' => return string(literal::quoted(rest, '"')),
-        '`' => return string(literal::raw(rest)),
+        '"' => return string_token(literal::scan_quoted_string(rest, '"')),
+        '`' => return string_token(literal::scan_raw_string(rest)),
         '\'' => {
-            return match literal::quoted(rest, '\'') {
+            return match literal::scan_quoted_string(rest, '\'') {
                 // A quoted character is an identifier, like any other unknown character.
-                Ok((text, len)) if text.chars().count() == 1 => read(Kind::Ident(&rest[..len]), len, false),
-                Ok(_) => read(Kind::Wrong("invalid char literal".to_owned()), 0, false),
-                Err(message) => read(Kind::Wrong(message), 0, false),
+                Ok((text, len)) if text.chars().count() == 1 => {
+                    token(TokenKind::Ident(&rest[..len]), len, false)
+                }
+                Ok(_) => token(TokenKind::Error("invalid char literal".to_owned()), 0, false),
+                Err(message) => token(TokenKind::Error(message), 0, false),
             };
         }
-        '[' => return range(rest, start),
-        '\0' => return read(Kind::Wrong("invalid character NUL".to_owned()), 0, false),
+        '[' => return lex_range(rest, start),
+        '\0' => return token(TokenKind::Error("invalid character NUL".to_owned()), 0, false),
         _ => {}
     }
     let is_number = first.is_ascii_digit()
         || (first == '.' && rest[1..].starts_with(|second: char| second.is_ascii_digit()));
     if is_number {
-        return number(rest, start);
+        return lex_number(rest, start);
     }
     if first == '-' {
         if let Some(flag) = FLAGS.iter().find(|flag| rest.starts_with(**flag)) {
-            return read(Kind::Flag(flag), flag.len(), true);
+            return token(TokenKind::Flag(flag), flag.len(), true);
         }
-        if let Some((duration, len)) = literal::duration_after(rest, 1) {
-            return read(Kind::Duration(duration), len, true);
+        if let Some((duration, len)) = literal::scan_duration(rest, 1) {
+            return token(TokenKind::Duration(duration), len, true);
         }
     }
     if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
-        return read(Kind::Word(symbol), symbol.len(), symbol.len() > 1);
+        return token(TokenKind::Word(symbol), symbol.len(), symbol.len() > 1);
     }
     if first == '!' && rest[1..].trim_start().starts_with(['=', '>']) {
         // As an identifier, this `!` would be printed without the space and parse as an operator.
-        return read(Kind::Wrong("unexpected '!'".to_owned()), 0, false);
+        return token(TokenKind::Error("unexpected '!'".to_owned()), 0, false);
     }
     let is_word = first == '_' || first.is_alphabetic();
     let len = if is_word {
@@ -207,45 +213,46 @@ fn next(input: &str, start: usize) -> Read<'_> {
     };
     let word = &rest[..len];
     let keyword = KEYWORDS.iter().find(|keyword| keyword.eq_ignore_ascii_case(word));
-    read(keyword.map_or(Kind::Ident(word), |keyword| Kind::Word(keyword)), len, false)
+    token(keyword.map_or(TokenKind::Ident(word), |keyword| TokenKind::Word(keyword)), len, false)
 }
 
-fn range(rest: &str, start: usize) -> Read<'_> {
+fn lex_range(rest: &str, start: usize) -> LexedToken<'_> {
     let (kind, len) = match rest.find(']') {
-        Some(end) => match literal::range_duration(&rest[1..end]) {
-            Ok(range) => (Kind::Range(range), end + 1),
-            Err(message) => (Kind::Wrong(message), 0),
+        Some(end) => match literal::parse_range_duration(&rest[1..end]) {
+            Ok(range) => (TokenKind::Range(range), end + 1),
+            Err(message) => (TokenKind::Error(message), 0),
         },
-        None => (Kind::Wrong("missing closing ']' in duration".to_owned()), 0),
+        None => (TokenKind::Error("missing closing ']' in duration".to_owned()), 0),
     };
-    Read { kind, end: start + len, joined: true }
+    LexedToken { kind, end: start + len, is_composite: true }
 }
 
 /// Lexes a number. If a unit follows directly, the token is a duration or a byte size.
-fn number(rest: &str, start: usize) -> Read<'_> {
-    let read = |kind, len: usize, joined| Read { kind, end: start + len, joined };
+fn lex_number(rest: &str, start: usize) -> LexedToken<'_> {
+    let token = |kind, len: usize, is_composite| LexedToken { kind, end: start + len, is_composite };
     let len = match literal::number_len(rest) {
         Ok(len) => len,
-        Err(message) => return read(Kind::Wrong(message), 0, false),
+        Err(message) => return token(TokenKind::Error(message), 0, false),
     };
-    if let Some((duration, len)) = literal::duration_after(rest, len) {
-        return read(Kind::Duration(duration), len, true);
+    if let Some((duration, len)) = literal::scan_duration(rest, len) {
+        return token(TokenKind::Duration(duration), len, true);
     }
-    if let Some((bytes, len)) = literal::bytes_after(rest, len) {
-        return read(Kind::Bytes(bytes), len, true);
+    if let Some((bytes, len)) = literal::scan_bytes(rest, len) {
+        return token(TokenKind::Bytes(bytes), len, true);
     }
-    read(Kind::Number(&rest[..len]), len, false)
+    token(TokenKind::Number(&rest[..len]), len, false)
 }
 
-fn name_functions(tokens: &mut [Token<'_>]) {
-    for at in 0..tokens.len() {
-        let Some(Token { kind: Kind::Ident(word), .. }) = tokens.get(at) else { continue };
+fn mark_function_names(tokens: &mut [Token<'_>]) {
+    for index in 0..tokens.len() {
+        let Some(Token { kind: TokenKind::Ident(word), .. }) = tokens.get(index) else { continue };
         let Some(name) = FUNCTIONS.iter().find(|name| name.eq_ignore_ascii_case(word)) else { continue };
-        let is_word =
-            |at: usize, wanted| tokens.get(at).is_some_and(|token| token.kind == Kind::Word(wanted));
-        let grouped = is_word(at + 1, "by") || is_word(at + 1, "without");
-        if is_word(at + 1, "(") || (grouped && is_word(at + 2, "(")) {
-            tokens[at].kind = Kind::Function(name);
+        let is_word = |index: usize, expected| {
+            tokens.get(index).is_some_and(|token| token.kind == TokenKind::Word(expected))
+        };
+        let has_grouping = is_word(index + 1, "by") || is_word(index + 1, "without");
+        if is_word(index + 1, "(") || (has_grouping && is_word(index + 2, "(")) {
+            tokens[index].kind = TokenKind::Function(name);
         }
     }
 }

@@ -2,57 +2,57 @@
 
 use tricord_model::MatchOp;
 
-use super::lexer::Kind;
-use super::{Parsed, Parser};
+use super::lexer::TokenKind;
+use super::{ParseResult, Parser};
 use crate::ast::{
-    Extraction, LabelFormat, LabelPick, LabelValue, LineFilter, LineNeedle, LineOp, LogExpr,
+    Extraction, LabelFormat, LabelSelector, LabelValue, LineFilter, LineNeedle, LineOp, LogExpr,
     Parser as LineParser, Stage,
 };
 
 impl Parser<'_> {
     /// Parses a selector and its stages. It stops before `unwrap`, which is only valid in range aggregations.
-    pub(super) fn log(&mut self) -> Parsed<LogExpr> {
+    pub(super) fn parse_log_expr(&mut self) -> ParseResult<LogExpr> {
         self.expect("{", "")?;
         let mut matchers = Vec::new();
         if !self.eat("}") {
             loop {
                 let expected = if matchers.is_empty() { "IDENTIFIER or }" } else { "IDENTIFIER" };
-                let name = self.name(expected)?;
-                let op = self.match_op().ok_or_else(|| self.unexpected("= or =~ or !~ or !="))?;
+                let name = self.expect_identifier(expected)?;
+                let op = self.peek_match_op().ok_or_else(|| self.unexpected_token("= or =~ or !~ or !="))?;
                 self.bump();
-                let value = self.string("STRING")?;
-                matchers.push(self.matcher(&name, op, &value)?);
+                let value = self.expect_string("STRING")?;
+                matchers.push(self.build_matcher(&name, op, &value)?);
                 if self.eat("}") {
                     break;
                 }
                 self.expect(",", "} or ,")?;
             }
         }
-        let stages = self.stages()?;
+        let stages = self.parse_stages()?;
         Ok(LogExpr { matchers, stages })
     }
 
-    pub(super) fn match_op(&self) -> Option<MatchOp> {
+    pub(super) fn peek_match_op(&self) -> Option<MatchOp> {
         match self.peek() {
-            Kind::Word("=") => Some(MatchOp::Equal),
-            Kind::Word("!=") => Some(MatchOp::NotEqual),
-            Kind::Word("=~") => Some(MatchOp::Regex),
-            Kind::Word("!~") => Some(MatchOp::NotRegex),
+            TokenKind::Word("=") => Some(MatchOp::Equal),
+            TokenKind::Word("!=") => Some(MatchOp::NotEqual),
+            TokenKind::Word("=~") => Some(MatchOp::Regex),
+            TokenKind::Word("!~") => Some(MatchOp::NotRegex),
             _ => None,
         }
     }
 
-    pub(super) fn stages(&mut self) -> Parsed<Vec<Stage>> {
+    pub(super) fn parse_stages(&mut self) -> ParseResult<Vec<Stage>> {
         let mut stages = Vec::new();
         let mut height = 1;
         loop {
-            if let Some(op) = self.line_op() {
+            if let Some(op) = self.peek_line_op() {
                 self.bump();
-                stages.push(Stage::Line(self.line_filter(op)?));
-            } else if self.is_at("|") && *self.ahead(1) != Kind::Word("unwrap") {
+                stages.push(Stage::Line(self.parse_line_filter(op)?));
+            } else if self.is_at("|") && *self.lookahead(1) != TokenKind::Word("unwrap") {
                 self.bump();
                 self.height = 1;
-                stages.push(self.stage()?);
+                stages.push(self.parse_stage()?);
                 height = height.max(self.height);
             } else {
                 self.height = height;
@@ -61,25 +61,25 @@ impl Parser<'_> {
         }
     }
 
-    fn line_op(&self) -> Option<LineOp> {
+    fn peek_line_op(&self) -> Option<LineOp> {
         match self.peek() {
-            Kind::Word("|=") => Some(LineOp::Contains),
-            Kind::Word("!=") => Some(LineOp::NotContains),
-            Kind::Word("|~") => Some(LineOp::Matches),
-            Kind::Word("!~") => Some(LineOp::NotMatches),
-            Kind::Word("|>") => Some(LineOp::Pattern),
-            Kind::Word("!>") => Some(LineOp::NotPattern),
+            TokenKind::Word("|=") => Some(LineOp::Contains),
+            TokenKind::Word("!=") => Some(LineOp::NotContains),
+            TokenKind::Word("|~") => Some(LineOp::Matches),
+            TokenKind::Word("!~") => Some(LineOp::NotMatches),
+            TokenKind::Word("|>") => Some(LineOp::Pattern),
+            TokenKind::Word("!>") => Some(LineOp::NotPattern),
             _ => None,
         }
     }
 
-    fn line_filter(&mut self, op: LineOp) -> Parsed<LineFilter> {
+    fn parse_line_filter(&mut self, op: LineOp) -> ParseResult<LineFilter> {
         let mut any = Vec::new();
         loop {
-            any.push(if *self.peek() == Kind::Function("ip") {
-                LineNeedle::Ip(self.ip()?)
+            any.push(if *self.peek() == TokenKind::Function("ip") {
+                LineNeedle::Ip(self.parse_ip()?)
             } else {
-                LineNeedle::Text(self.string("STRING or ip")?)
+                LineNeedle::Text(self.expect_string("STRING or ip")?)
             });
             if !self.eat("or") {
                 return Ok(LineFilter { op, any });
@@ -88,21 +88,21 @@ impl Parser<'_> {
     }
 
     /// Parses `ip("10.0.0.0/8")`. The current token must be `ip`.
-    pub(super) fn ip(&mut self) -> Parsed<String> {
+    pub(super) fn parse_ip(&mut self) -> ParseResult<String> {
         self.bump();
         self.expect("(", "(")?;
-        let pattern = self.string("STRING")?;
+        let pattern = self.expect_string("STRING")?;
         self.expect(")", ")")?;
         Ok(pattern)
     }
 
-    fn stage(&mut self) -> Parsed<Stage> {
+    fn parse_stage(&mut self) -> ParseResult<Stage> {
         let word = match *self.peek() {
-            Kind::Word("(") | Kind::Ident(_) => return self.label_filter().map(Stage::Label),
-            Kind::Word(word) => word,
-            _ => return Err(self.unexpected("")),
+            TokenKind::Word("(") | TokenKind::Ident(_) => return self.parse_label_filter().map(Stage::Label),
+            TokenKind::Word(word) => word,
+            _ => return Err(self.unexpected_token("")),
         };
-        let known = [
+        let stage_keywords = [
             "json",
             "logfmt",
             "regexp",
@@ -114,43 +114,43 @@ impl Parser<'_> {
             "drop",
             "keep",
         ];
-        if !known.contains(&word) {
-            return Err(self.unexpected(""));
+        if !stage_keywords.contains(&word) {
+            return Err(self.unexpected_token(""));
         }
         self.bump();
         Ok(match word {
-            "json" => Stage::Parser(LineParser::Json(self.extractions()?)),
-            "logfmt" => Stage::Parser(self.logfmt()?),
-            "regexp" => Stage::Parser(LineParser::Regexp(self.string("STRING")?)),
-            "pattern" => Stage::Parser(LineParser::Pattern(self.string("STRING")?)),
+            "json" => Stage::Parser(LineParser::Json(self.parse_extractions()?)),
+            "logfmt" => Stage::Parser(self.parse_logfmt()?),
+            "regexp" => Stage::Parser(LineParser::Regexp(self.expect_string("STRING")?)),
+            "pattern" => Stage::Parser(LineParser::Pattern(self.expect_string("STRING")?)),
             "unpack" => Stage::Parser(LineParser::Unpack),
-            "line_format" => Stage::LineFormat(self.string("STRING")?),
-            "label_format" => Stage::LabelFormat(self.label_formats()?),
+            "line_format" => Stage::LineFormat(self.expect_string("STRING")?),
+            "label_format" => Stage::LabelFormat(self.parse_label_formats()?),
             "decolorize" => Stage::Decolorize,
-            "drop" => Stage::Drop(self.picks()?),
-            _ => Stage::Keep(self.picks()?),
+            "drop" => Stage::Drop(self.parse_label_selectors()?),
+            _ => Stage::Keep(self.parse_label_selectors()?),
         })
     }
 
-    fn logfmt(&mut self) -> Parsed<LineParser> {
+    fn parse_logfmt(&mut self) -> ParseResult<LineParser> {
         let (mut strict, mut keep_empty) = (false, false);
-        while let Kind::Flag(flag) = *self.peek() {
+        while let TokenKind::Flag(flag) = *self.peek() {
             strict |= flag == "--strict";
             keep_empty |= flag == "--keep-empty";
             self.bump();
         }
-        Ok(LineParser::Logfmt { strict, keep_empty, fields: self.extractions()? })
+        Ok(LineParser::Logfmt { strict, keep_empty, fields: self.parse_extractions()? })
     }
 
     /// Parses a list such as `a="b.c", d`, which may be empty.
-    fn extractions(&mut self) -> Parsed<Vec<Extraction>> {
+    fn parse_extractions(&mut self) -> ParseResult<Vec<Extraction>> {
         let mut fields = Vec::new();
-        if !matches!(self.peek(), Kind::Ident(_)) {
+        if !matches!(self.peek(), TokenKind::Ident(_)) {
             return Ok(fields);
         }
         loop {
-            let label = self.name("IDENTIFIER")?;
-            let path = if self.eat("=") { self.string("STRING")? } else { label.clone() };
+            let label = self.expect_identifier("IDENTIFIER")?;
+            let path = if self.eat("=") { self.expect_string("STRING")? } else { label.clone() };
             fields.push(Extraction { label, path });
             if !self.eat(",") {
                 return Ok(fields);
@@ -158,15 +158,15 @@ impl Parser<'_> {
         }
     }
 
-    fn label_formats(&mut self) -> Parsed<Vec<LabelFormat>> {
+    fn parse_label_formats(&mut self) -> ParseResult<Vec<LabelFormat>> {
         let mut formats: Vec<LabelFormat> = Vec::new();
         loop {
-            let label = self.name("IDENTIFIER")?;
+            let label = self.expect_identifier("IDENTIFIER")?;
             self.expect("=", "=")?;
             let value = match self.peek() {
-                Kind::Ident(from) => LabelValue::Rename((*from).to_owned()),
-                Kind::Str(template) => LabelValue::Template(template.clone()),
-                _ => return Err(self.unexpected("IDENTIFIER or STRING")),
+                TokenKind::Ident(from) => LabelValue::Rename((*from).to_owned()),
+                TokenKind::Str(template) => LabelValue::Template(template.clone()),
+                _ => return Err(self.unexpected_token("IDENTIFIER or STRING")),
             };
             self.bump();
             formats.push(LabelFormat { label, value });
@@ -176,20 +176,20 @@ impl Parser<'_> {
         }
     }
 
-    fn picks(&mut self) -> Parsed<Vec<LabelPick>> {
-        let mut picks = Vec::new();
+    fn parse_label_selectors(&mut self) -> ParseResult<Vec<LabelSelector>> {
+        let mut selectors = Vec::new();
         loop {
-            let name = self.name("IDENTIFIER")?;
-            picks.push(match self.match_op() {
+            let name = self.expect_identifier("IDENTIFIER")?;
+            selectors.push(match self.peek_match_op() {
                 Some(op) => {
                     self.bump();
-                    let value = self.string("STRING")?;
-                    LabelPick::Matching(self.matcher(&name, op, &value)?)
+                    let value = self.expect_string("STRING")?;
+                    LabelSelector::Matching(self.build_matcher(&name, op, &value)?)
                 }
-                None => LabelPick::Name(name),
+                None => LabelSelector::Name(name),
             });
             if !self.eat(",") {
-                return Ok(picks);
+                return Ok(selectors);
             }
         }
     }

@@ -6,16 +6,16 @@ const CSI: char = '\u{9b}';
 
 /// Appends `line` to `out` without its escape sequences. Returns `false` and appends nothing if the line
 /// contains neither `ESC` nor `CSI`.
-pub(super) fn strip(line: &str, out: &mut String) -> bool {
-    let begins = |c: char| c == ESCAPE || c == CSI;
-    if !line.contains(begins) {
+pub(super) fn strip_escape_sequences(line: &str, out: &mut String) -> bool {
+    let is_introducer = |c: char| c == ESCAPE || c == CSI;
+    if !line.contains(is_introducer) {
         return false;
     }
     let mut rest = line;
-    while let Some(at) = rest.find(begins) {
-        out.push_str(&rest[..at]);
-        rest = &rest[at..];
-        match sequence(rest) {
+    while let Some(offset) = rest.find(is_introducer) {
+        out.push_str(&rest[..offset]);
+        rest = &rest[offset..];
+        match skip_sequence(rest) {
             Some(after) => rest = after,
             None => {
                 let first = rest.chars().next().map_or(0, char::len_utf8);
@@ -29,7 +29,7 @@ pub(super) fn strip(line: &str, out: &mut String) -> bool {
 }
 
 /// Returns the input after the escape sequence at the start of `text`, or `None` if the sequence is invalid.
-fn sequence(text: &str) -> Option<&str> {
+fn skip_sequence(text: &str) -> Option<&str> {
     if let Some(title) = text.strip_prefix("\u{1b}]") {
         // An operating system command, such as a title or a link. It ends with `BEL` or `ESC \`.
         let end = title.find(['\u{7}', ESCAPE])?;
@@ -53,12 +53,12 @@ mod tests {
     #[track_caller]
     fn check(line: &str, expected: Option<&str>) {
         let mut out = String::new();
-        let found = strip(line, &mut out);
-        assert_eq!(found.then_some(out.as_str()), expected);
+        let changed = strip_escape_sequences(line, &mut out);
+        assert_eq!(changed.then_some(out.as_str()), expected);
     }
 
     #[test]
-    fn sequences_go() {
+    fn strips_escape_sequences() {
         check("plain", None);
         check("\x1b[1;31mERROR\x1b[0m lost \x1b[4mdisk\x1b[24m", Some("ERROR lost disk"));
         check("\x1b]0;title\x07after \u{9b}2Kx\x1b(By", Some("after xy"));

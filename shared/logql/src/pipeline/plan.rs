@@ -1,38 +1,38 @@
 //! Pipeline planning: reorders stages, removes unused stages and determines which labels must be extracted.
 
-use super::Needs;
-use super::filter::each_label;
-use super::labels::{ERROR, Wanted};
-use crate::ast::{LabelFilter, LabelPick, LabelValue, LogExpr, Parser, Stage, Unwrap};
+use super::RequiredLabels;
+use super::filter::for_each_label;
+use super::labels::{ERROR_LABEL, RequiredNames};
+use crate::ast::{LabelFilter, LabelSelector, LabelValue, LogExpr, Parser, Stage, Unwrap};
 
 /// The stages to run, in execution order.
-pub(super) struct Plan<'q> {
+pub(super) struct PipelinePlan<'q> {
     pub(super) stages: Vec<&'q Stage>,
     /// The labels that parsers must extract. `None` means all labels.
-    pub(super) wanted: Option<Wanted>,
+    pub(super) required_names: Option<RequiredNames>,
 }
 
 /// Plans the pipeline of a query. `needs_line` is whether the caller uses the output line.
-pub(super) fn plan<'q>(
+pub(super) fn plan_pipeline<'q>(
     log: &'q LogExpr,
     unwrap: Option<&'q Unwrap>,
-    needs: &Needs,
-    text_matters: bool,
-) -> Plan<'q> {
-    let mut stages = in_order(&log.stages);
-    leave_out_formats(&mut stages, text_matters);
-    let wanted = wanted(&stages, unwrap, needs).map(Wanted::new);
-    errors_last(&mut stages);
-    if wanted.as_ref().is_some_and(Wanted::is_empty) {
+    needs: &RequiredLabels,
+    needs_line: bool,
+) -> PipelinePlan<'q> {
+    let mut stages = hoist_line_filters(&log.stages);
+    remove_unused_line_formats(&mut stages, needs_line);
+    let required_names = collect_required_names(&stages, unwrap, needs).map(RequiredNames::new);
+    move_error_filters_last(&mut stages);
+    if required_names.as_ref().is_some_and(RequiredNames::is_empty) {
         // No parsed label is used, so remove the parsers. `unpack` stays because it also replaces the line.
         stages.retain(|stage| !matches!(stage, Stage::Parser(parser) if *parser != Parser::Unpack));
     }
-    Plan { stages, wanted }
+    PipelinePlan { stages, required_names }
 }
 
 /// Moves each line filter up to just after the last preceding `line_format` or `unpack`, so that dropped
 /// lines skip the other stages. As a result, line filters see the line as it was before any `decolorize`.
-pub(super) fn in_order(stages: &[Stage]) -> Vec<&Stage> {
+pub(super) fn hoist_line_filters(stages: &[Stage]) -> Vec<&Stage> {
     let mut ordered = Vec::with_capacity(stages.len());
     let mut filters_end = 0;
     for stage in stages {
@@ -52,17 +52,18 @@ pub(super) fn in_order(stages: &[Stage]) -> Vec<&Stage> {
 }
 
 /// Removes `line_format` stages whose output is unused. Their errors are then not reported.
-fn leave_out_formats(stages: &mut Vec<&Stage>, text_matters: bool) {
-    let asks = |text: &str| text.contains("__line__");
-    let mut matters = text_matters;
-    for at in (0..stages.len()).rev() {
-        match stages[at] {
-            Stage::LineFormat(_) if !matters => drop(stages.remove(at)),
-            Stage::LineFormat(text) => matters = asks(text),
-            Stage::Line(_) | Stage::Parser(_) => matters = true,
+fn remove_unused_line_formats(stages: &mut Vec<&Stage>, needs_line: bool) {
+    let uses_line = |text: &str| text.contains("__line__");
+    let mut is_line_needed = needs_line;
+    for index in (0..stages.len()).rev() {
+        match stages[index] {
+            Stage::LineFormat(_) if !is_line_needed => drop(stages.remove(index)),
+            Stage::LineFormat(text) => is_line_needed = uses_line(text),
+            Stage::Line(_) | Stage::Parser(_) => is_line_needed = true,
             Stage::LabelFormat(formats) => {
-                matters |=
-                    formats.iter().any(|one| matches!(&one.value, LabelValue::Template(text) if asks(text)));
+                is_line_needed |= formats
+                    .iter()
+                    .any(|format| matches!(&format.value, LabelValue::Template(text) if uses_line(text)));
             }
             Stage::Label(_) | Stage::Decolorize | Stage::Drop(_) | Stage::Keep(_) => {}
         }
@@ -71,31 +72,37 @@ fn leave_out_formats(stages: &mut Vec<&Stage>, text_matters: bool) {
 
 /// Moves `__error__` filters to the end of each run of label filters. Number conversion errors count as parse
 /// errors, so an `__error__` filter must see them even if it precedes the numeric filter.
-fn errors_last(stages: &mut [&Stage]) {
+fn move_error_filters_last(stages: &mut [&Stage]) {
     for group in stages.chunk_by_mut(|a, b| matches!((a, b), (Stage::Label(_), Stage::Label(_)))) {
-        group.sort_by_key(|stage| looks_at_errors(stage));
+        group.sort_by_key(|stage| is_error_filter(stage));
     }
 }
 
 /// Returns whether the stage is a label filter on `__error__`.
-pub(super) fn looks_at_errors(stage: &Stage) -> bool {
+pub(super) fn is_error_filter(stage: &Stage) -> bool {
     let mut found = false;
     if let Stage::Label(filter) = stage {
-        each_label(filter, &mut |label| found |= label == ERROR);
+        for_each_label(filter, &mut |label| found |= label == ERROR_LABEL);
     }
     found
 }
 
 /// Returns the labels that the stages or the caller use, or `None` if any label may be used.
-fn wanted(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<Vec<String>> {
-    let Needs::Only(names) = needs else { return None };
+fn collect_required_names(
+    stages: &[&Stage],
+    unwrap: Option<&Unwrap>,
+    needs: &RequiredLabels,
+) -> Option<Vec<String>> {
+    let RequiredLabels::Only(names) = needs else { return None };
     let mut names = names.clone();
-    let filters = |filters: &[LabelFilter], names: &mut Vec<String>| {
-        filters.iter().for_each(|filter| each_label(filter, &mut |label| names.push(label.to_owned())));
+    let add_filter_labels = |add_filter_labels: &[LabelFilter], names: &mut Vec<String>| {
+        add_filter_labels
+            .iter()
+            .for_each(|filter| for_each_label(filter, &mut |label| names.push(label.to_owned())));
     };
     for stage in stages {
         match stage {
-            Stage::Label(filter) => filters(std::slice::from_ref(filter), &mut names),
+            Stage::Label(filter) => add_filter_labels(std::slice::from_ref(filter), &mut names),
             Stage::LineFormat(text) => names.extend(labels_in_template(text)?),
             Stage::LabelFormat(formats) => {
                 for format in formats {
@@ -107,8 +114,8 @@ fn wanted(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<V
             }
             Stage::Drop(picks) | Stage::Keep(picks) => {
                 names.extend(picks.iter().filter_map(|pick| match pick {
-                    LabelPick::Matching(matcher) => Some(matcher.name.clone()),
-                    LabelPick::Name(_) => None,
+                    LabelSelector::Matching(matcher) => Some(matcher.name.clone()),
+                    LabelSelector::Name(_) => None,
                 }));
             }
             Stage::Line(_) | Stage::Parser(_) | Stage::Decolorize => {}
@@ -116,7 +123,7 @@ fn wanted(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<V
     }
     if let Some(unwrap) = unwrap {
         names.push(unwrap.label.clone());
-        filters(&unwrap.filters, &mut names);
+        add_filter_labels(&unwrap.filters, &mut names);
     }
     Some(names)
 }
@@ -127,18 +134,18 @@ fn labels_in_template(text: &str) -> Option<Vec<String>> {
     let mut names = Vec::new();
     for action in text.split("{{").skip(1) {
         let action = action.split_once("}}").map_or(action, |(action, _)| action);
-        let mut last = ' ';
-        for (at, c) in action.char_indices() {
-            let rest = &action[at + c.len_utf8()..];
+        let mut previous = ' ';
+        for (offset, c) in action.char_indices() {
+            let rest = &action[offset + c.len_utf8()..];
             let name = &rest[..rest.find(|c: char| c != '_' && !c.is_alphanumeric()).unwrap_or(rest.len())];
             if c == '.' && !name.is_empty() {
                 names.push(name.to_owned());
-            } else if (c == '.' && !last.is_ascii_digit())
+            } else if (c == '.' && !previous.is_ascii_digit())
                 || (c == '$' && name.is_empty() && !rest.starts_with('.'))
             {
                 return None;
             }
-            last = c;
+            previous = c;
         }
     }
     Some(names)
@@ -149,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_that_templates_ask_for() {
+    fn finds_labels_used_by_templates() {
         let cases: [(&str, Option<&[&str]>); 6] = [
             ("plain. text", Some(&[])),
             ("{{.a}} x. {{ if ge (int .b) 500 }}{{ $.c | lower }}{{ end }}", Some(&["a", "b", "c"])),

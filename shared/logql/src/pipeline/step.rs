@@ -1,17 +1,17 @@
 //! Compiled pipeline stages and their execution.
 
 use super::colour;
-use super::filter::Filter;
-use super::json::Fields;
-use super::json::Paths;
-use super::labels::{LineLabels, Sink, Wanted};
-use super::line::LineTest;
-use super::logfmt::Logfmt;
-use super::pattern::Pattern;
-use super::regex::Groups;
-use super::unpack::Unpack;
-use crate::ast::{LabelFormat, LabelPick, LabelValue, Parser, Stage};
-use crate::template::{Scope, Template, TemplateError};
+use super::filter::CompiledLabelFilter;
+use super::json::JsonParser;
+use super::json::JsonPathParser;
+use super::labels::{LabelSink, LineLabels, RequiredNames};
+use super::line::CompiledLineFilter;
+use super::logfmt::LogfmtParser;
+use super::pattern::LinePattern;
+use super::regex::RegexpParser;
+use super::unpack::UnpackParser;
+use crate::ast::{LabelFormat, LabelSelector, LabelValue, Parser, Stage};
+use crate::template::{Template, TemplateContext, TemplateError};
 
 const JSON_ERROR: &str = "JSONParserErr";
 const LOGFMT_ERROR: &str = "LogfmtParserErr";
@@ -19,122 +19,126 @@ const TEMPLATE_ERROR: &str = "TemplateFormatErr";
 
 /// A compiled pipeline stage.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
-    Line(LineTest),
-    Label(Filter),
-    Json(Fields),
-    JsonPaths(Paths),
-    Logfmt(Logfmt),
-    Regexp(Groups),
-    Pattern(Pattern),
-    Unpack(Unpack),
+pub(super) enum PipelineStep {
+    Line(CompiledLineFilter),
+    Label(CompiledLabelFilter),
+    Json(JsonParser),
+    JsonPaths(JsonPathParser),
+    Logfmt(LogfmtParser),
+    Regexp(RegexpParser),
+    Pattern(LinePattern),
+    Unpack(UnpackParser),
     LineFormat(Template),
-    LabelFormat(Vec<(String, Format)>),
+    LabelFormat(Vec<(String, LabelSource)>),
     Decolorize,
-    Drop(Vec<LabelPick>),
-    Keep(Vec<LabelPick>),
+    Drop(Vec<LabelSelector>),
+    Keep(Vec<LabelSelector>),
 }
 
 /// The source of a `label_format` value.
 #[derive(Clone, Debug)]
-pub(super) enum Format {
+pub(super) enum LabelSource {
     Rename(String),
     Template(Template),
 }
 
 /// The state of one line as it moves through the pipeline.
-pub(super) struct Work<'a> {
+pub(super) struct LineState<'a> {
     pub(super) labels: &'a mut LineLabels,
     /// The labels that parsers must extract. `None` means all labels.
-    pub(super) wanted: Option<&'a Wanted>,
+    pub(super) required_names: Option<&'a RequiredNames>,
     /// The stored line.
     pub(super) original: &'a str,
     /// The current line if `is_rewritten` is set.
-    pub(super) text: &'a mut String,
+    pub(super) rewritten: &'a mut String,
     pub(super) is_rewritten: bool,
     /// Output buffer for the next rewrite or template.
-    pub(super) spare: &'a mut String,
+    pub(super) scratch: &'a mut String,
     pub(super) time_ns: i64,
     pub(super) now_ns: i64,
 }
 
-impl Step {
+impl PipelineStep {
     pub(super) fn new(stage: &Stage) -> Result<Self, String> {
         Ok(match stage {
-            Stage::Line(filter) => Self::Line(LineTest::new(filter)?),
-            Stage::Label(filter) => Self::Label(Filter::new(filter)?),
-            Stage::Parser(Parser::Json(paths)) if paths.is_empty() => Self::Json(Fields::default()),
-            Stage::Parser(Parser::Json(paths)) => Self::JsonPaths(Paths::new(paths)?),
+            Stage::Line(filter) => Self::Line(CompiledLineFilter::new(filter)?),
+            Stage::Label(filter) => Self::Label(CompiledLabelFilter::new(filter)?),
+            Stage::Parser(Parser::Json(paths)) if paths.is_empty() => Self::Json(JsonParser::default()),
+            Stage::Parser(Parser::Json(paths)) => Self::JsonPaths(JsonPathParser::new(paths)?),
             Stage::Parser(Parser::Logfmt { strict, keep_empty, fields }) => {
-                Self::Logfmt(Logfmt::new(*strict, *keep_empty, fields)?)
+                Self::Logfmt(LogfmtParser::new(*strict, *keep_empty, fields)?)
             }
-            Stage::Parser(Parser::Regexp(pattern)) => {
-                Self::Regexp(Groups::new(pattern).map_err(|error| format!("invalid regexp parser: {error}"))?)
-            }
-            Stage::Parser(Parser::Pattern(pattern)) => Self::Pattern(
-                Pattern::parser(pattern).map_err(|error| format!("invalid pattern parser: {error}"))?,
+            Stage::Parser(Parser::Regexp(pattern)) => Self::Regexp(
+                RegexpParser::new(pattern).map_err(|error| format!("invalid regexp parser: {error}"))?,
             ),
-            Stage::Parser(Parser::Unpack) => Self::Unpack(Unpack::default()),
-            Stage::LineFormat(text) => Self::LineFormat(template("line", text)?),
+            Stage::Parser(Parser::Pattern(pattern)) => Self::Pattern(
+                LinePattern::for_parser(pattern)
+                    .map_err(|error| format!("invalid pattern parser: {error}"))?,
+            ),
+            Stage::Parser(Parser::Unpack) => Self::Unpack(UnpackParser::default()),
+            Stage::LineFormat(text) => Self::LineFormat(compile_template("line", text)?),
             Stage::LabelFormat(formats) => {
-                Self::LabelFormat(formats.iter().map(format).collect::<Result<_, String>>()?)
+                Self::LabelFormat(formats.iter().map(compile_label_format).collect::<Result<_, String>>()?)
             }
             Stage::Decolorize => Self::Decolorize,
-            Stage::Drop(picks) => Self::Drop(picks.clone()),
-            Stage::Keep(picks) => Self::Keep(picks.clone()),
+            Stage::Drop(selectors) => Self::Drop(selectors.clone()),
+            Stage::Keep(selectors) => Self::Keep(selectors.clone()),
         })
     }
 
     /// Runs the stage. Returns false if the line is dropped.
-    pub(super) fn run(&mut self, work: &mut Work<'_>) -> bool {
-        let line = if work.is_rewritten { work.text.as_str() } else { work.original };
+    pub(super) fn run(&mut self, state: &mut LineState<'_>) -> bool {
+        let line = if state.is_rewritten { state.rewritten.as_str() } else { state.original };
         match self {
-            Self::Line(test) => return test.passes(line),
-            Self::Label(filter) => return filter.passes(work.labels),
-            Self::LineFormat(_) | Self::Decolorize | Self::Unpack(_) => self.rewrite(work),
+            Self::Line(filter) => return filter.matches(line),
+            Self::Label(filter) => return filter.matches(state.labels),
+            Self::LineFormat(_) | Self::Decolorize | Self::Unpack(_) => self.rewrite(state),
             Self::LabelFormat(formats) => {
-                formats.iter().for_each(|(label, format)| set_label(work, label, format))
+                formats.iter().for_each(|(label, format)| set_label(state, label, format))
             }
-            Self::Drop(picks) => picks.iter().for_each(|pick| drop_label(work.labels, pick)),
-            Self::Keep(picks) => work.labels.retain(|name, value| {
-                picks.iter().any(|pick| match pick {
-                    LabelPick::Name(picked) => picked == name,
-                    LabelPick::Matching(matcher) => matcher.name == name && matcher.matches(value),
+            Self::Drop(selectors) => selectors.iter().for_each(|selector| drop_label(state.labels, selector)),
+            Self::Keep(selectors) => state.labels.retain(|name, value| {
+                selectors.iter().any(|selector| match selector {
+                    LabelSelector::Name(selected) => selected == name,
+                    LabelSelector::Matching(matcher) => matcher.name == name && matcher.matches(value),
                 })
             }),
-            _ => self.parse(line, work.labels, work.wanted),
+            _ => self.parse(line, state.labels, state.required_names),
         }
         true
     }
 
-    fn parse(&mut self, line: &str, labels: &mut LineLabels, wanted: Option<&Wanted>) {
-        if wanted.is_some_and(|wanted| wanted.is_found(labels)) {
+    fn parse(&mut self, line: &str, labels: &mut LineLabels, required_names: Option<&RequiredNames>) {
+        if required_names.is_some_and(|required_names| required_names.are_all_parsed(labels)) {
             return;
         }
-        let mut sink = Sink::new(labels, wanted);
+        let mut sink = LabelSink::new(labels, required_names);
         match self {
-            Self::Json(fields) => {
-                if let Err(error) = fields.read(line, &mut sink) {
-                    labels.fail(JSON_ERROR, error);
+            Self::Json(parser) => {
+                if let Err(error) = parser.parse(line, &mut sink) {
+                    labels.set_error(JSON_ERROR, error);
                 }
             }
             Self::JsonPaths(paths) => {
-                if let Err(error) = paths.read(line, labels) {
-                    labels.fail(JSON_ERROR, error);
+                if let Err(error) = paths.parse(line, labels) {
+                    labels.set_error(JSON_ERROR, error);
                 }
             }
             Self::Logfmt(logfmt) => {
                 let has_fields = logfmt.has_fields();
-                let result =
-                    if has_fields { logfmt.read_fields(line, labels) } else { logfmt.read(line, &mut sink) };
+                let result = if has_fields {
+                    logfmt.parse_fields(line, labels)
+                } else {
+                    logfmt.parse(line, &mut sink)
+                };
                 if let Err(error) = result {
-                    labels.fail(LOGFMT_ERROR, &error);
+                    labels.set_error(LOGFMT_ERROR, &error);
                 }
             }
-            Self::Regexp(groups) => groups.read(line, &mut sink),
+            Self::Regexp(parser) => parser.parse(line, &mut sink),
             Self::Pattern(pattern) => pattern.capture(line, |name, value| {
-                if sink.wants(name) {
-                    sink.put(name, value);
+                if sink.needs(name) {
+                    sink.insert(name, value);
                 }
             }),
             _ => {}
@@ -142,91 +146,95 @@ impl Step {
     }
 
     /// Runs a stage that replaces the line.
-    fn rewrite(&mut self, work: &mut Work<'_>) {
-        work.spare.clear();
-        let line = if work.is_rewritten { work.text.as_str() } else { work.original };
-        let is_new = match self {
-            Self::Decolorize => colour::strip(line, work.spare),
+    fn rewrite(&mut self, state: &mut LineState<'_>) {
+        state.scratch.clear();
+        let line = if state.is_rewritten { state.rewritten.as_str() } else { state.original };
+        let is_changed = match self {
+            Self::Decolorize => colour::strip_escape_sequences(line, state.scratch),
             Self::Unpack(unpack) => {
-                let result = unpack.read(line, &mut Sink::new(work.labels, work.wanted), work.spare);
-                let is_unseen = work.wanted.is_some_and(Wanted::is_empty);
+                let result = unpack.parse(
+                    line,
+                    &mut LabelSink::new(state.labels, state.required_names),
+                    state.scratch,
+                );
+                let ignores_errors = state.required_names.is_some_and(RequiredNames::is_empty);
                 if let Err(error) = result
-                    && !is_unseen
+                    && !ignores_errors
                 {
-                    work.labels.fail(JSON_ERROR, error);
+                    state.labels.set_error(JSON_ERROR, error);
                 }
                 result == Ok(true)
             }
-            Self::LineFormat(template) => render(template, work),
+            Self::LineFormat(template) => render(template, state),
             _ => false,
         };
-        if is_new {
-            std::mem::swap(work.text, work.spare);
-            work.is_rewritten = true;
+        if is_changed {
+            std::mem::swap(state.rewritten, state.scratch);
+            state.is_rewritten = true;
         }
     }
 }
 
-fn template(name: &str, text: &str) -> Result<Template, String> {
+fn compile_template(name: &str, text: &str) -> Result<Template, String> {
     Template::parse_named(name, text)
         .map_err(|TemplateError(error)| format!("invalid {name} template: {error}"))
 }
 
-fn format(format: &LabelFormat) -> Result<(String, Format), String> {
+fn compile_label_format(format: &LabelFormat) -> Result<(String, LabelSource), String> {
     let value = match &format.value {
-        LabelValue::Rename(from) => Format::Rename(from.clone()),
-        LabelValue::Template(text) => Format::Template(template("label", text)?),
+        LabelValue::Rename(from) => LabelSource::Rename(from.clone()),
+        LabelValue::Template(text) => LabelSource::Template(compile_template("label", text)?),
     };
     Ok((format.label.clone(), value))
 }
 
 /// Renders the template into `state.scratch`. On failure, records the error in the labels and returns false.
-fn render(template: &Template, work: &mut Work<'_>) -> bool {
-    work.spare.clear();
-    let line = if work.is_rewritten { work.text.as_str() } else { work.original };
-    let view = View { labels: work.labels, line, time_ns: work.time_ns, now_ns: work.now_ns };
-    let result = template.render(&view, work.spare);
+fn render(template: &Template, state: &mut LineState<'_>) -> bool {
+    state.scratch.clear();
+    let line = if state.is_rewritten { state.rewritten.as_str() } else { state.original };
+    let scope = TemplateScope { labels: state.labels, line, time_ns: state.time_ns, now_ns: state.now_ns };
+    let result = template.render(&scope, state.scratch);
     if let Err(TemplateError(error)) = &result {
-        work.labels.fail(TEMPLATE_ERROR, error);
+        state.labels.set_error(TEMPLATE_ERROR, error);
     }
     result.is_ok()
 }
 
-fn set_label(work: &mut Work<'_>, label: &str, format: &Format) {
+fn set_label(state: &mut LineState<'_>, label: &str, format: &LabelSource) {
     match format {
-        Format::Rename(from) => work.labels.rename(from, label),
-        Format::Template(template) => {
-            if render(template, work) {
-                work.labels.set(label, work.spare);
+        LabelSource::Rename(from) => state.labels.rename(from, label),
+        LabelSource::Template(template) => {
+            if render(template, state) {
+                state.labels.set(label, state.scratch);
             }
         }
     }
 }
 
-fn drop_label(labels: &mut LineLabels, pick: &LabelPick) {
-    let name = match pick {
-        LabelPick::Name(name) => name,
-        LabelPick::Matching(matcher) => {
-            if !labels.tested(&matcher.name).is_some_and(|value| matcher.matches(value)) {
+fn drop_label(labels: &mut LineLabels, selector: &LabelSelector) {
+    let name = match selector {
+        LabelSelector::Name(name) => name,
+        LabelSelector::Matching(matcher) => {
+            if !labels.get_for_filter(&matcher.name).is_some_and(|value| matcher.matches(value)) {
                 return;
             }
             &matcher.name
         }
     };
-    if name.starts_with("__error") { labels.forget(name) } else { labels.remove(name) }
+    if name.starts_with("__error") { labels.clear_error_label(name) } else { labels.remove(name) }
 }
 
 /// The line data that a template can access.
-struct View<'a> {
+struct TemplateScope<'a> {
     labels: &'a LineLabels,
     line: &'a str,
     time_ns: i64,
     now_ns: i64,
 }
 
-impl Scope for View<'_> {
+impl TemplateContext for TemplateScope<'_> {
     fn label(&self, name: &str) -> Option<&str> {
-        self.labels.tested(name)
+        self.labels.get_for_filter(name)
     }
 
     fn labels(&self, visit: &mut dyn FnMut(&str, &str)) {

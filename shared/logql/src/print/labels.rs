@@ -5,8 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use tricord_model::Matcher;
 
 use super::quoted;
-use super::text::{bytes, go_duration};
-use crate::ast::{LabelFilter, LabelFormat, LabelPick, LabelValue};
+use super::text::{format_bytes, format_go_duration};
+use crate::ast::{LabelFilter, LabelFormat, LabelSelector, LabelValue};
 
 pub(super) fn matcher(f: &mut Formatter<'_>, matcher: &Matcher) -> fmt::Result {
     write!(f, "{}{}{}", matcher.name, matcher.op.as_str(), quoted(&matcher.value))
@@ -19,20 +19,20 @@ pub(super) fn format(f: &mut Formatter<'_>, format: &LabelFormat) -> fmt::Result
     }
 }
 
-pub(super) fn pick(f: &mut Formatter<'_>, pick: &LabelPick) -> fmt::Result {
+pub(super) fn pick(f: &mut Formatter<'_>, pick: &LabelSelector) -> fmt::Result {
     match pick {
-        LabelPick::Name(name) => f.write_str(name),
-        LabelPick::Matching(by) => matcher(f, by),
+        LabelSelector::Name(name) => f.write_str(name),
+        LabelSelector::Matching(label_matcher) => matcher(f, label_matcher),
     }
 }
 
 impl Display for LabelFilter {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text(by) => matcher(f, by),
+            Self::Text(label_matcher) => matcher(f, label_matcher),
             Self::Number(label, op, value) => write!(f, "{label}{}{value}", op.as_str()),
-            Self::Duration(label, op, ns) => write!(f, "{label}{}{}", op.as_str(), go_duration(*ns)),
-            Self::Bytes(label, op, size) => write!(f, "{label}{}{}", op.as_str(), bytes(*size)),
+            Self::Duration(label, op, ns) => write!(f, "{label}{}{}", op.as_str(), format_go_duration(*ns)),
+            Self::Bytes(label, op, size) => write!(f, "{label}{}{}", op.as_str(), format_bytes(*size)),
             Self::Ip { label, is_equal, pattern } => {
                 write!(f, "{label}{}ip({})", if *is_equal { "=" } else { "!=" }, quoted(pattern))
             }

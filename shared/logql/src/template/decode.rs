@@ -5,36 +5,36 @@
 
 use tricord_template::escape::quote;
 
-pub(super) fn from_url(text: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn url_decode(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = text.get(at) {
+    let mut offset = 0;
+    while let Some(&byte) = text.get(offset) {
         match byte {
             b'%' => {
-                let digit = |at: usize| text.get(at).and_then(|&byte| char::from(byte).to_digit(16));
-                let (Some(high), Some(low)) = (digit(at + 1), digit(at + 2)) else {
-                    let escape = &text[at..text.len().min(at + 3)];
+                let digit = |offset: usize| text.get(offset).and_then(|&byte| char::from(byte).to_digit(16));
+                let (Some(high), Some(low)) = (digit(offset + 1), digit(offset + 2)) else {
+                    let escape = &text[offset..text.len().min(offset + 3)];
                     return Err(format!("invalid URL escape {}", quote(escape, '"', false)));
                 };
                 out.push((high * 16 + low) as u8);
-                at += 2;
+                offset += 2;
             }
             b'+' => out.push(b' '),
             _ => out.push(byte),
         }
-        at += 1;
+        offset += 1;
     }
     Ok(out)
 }
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const BASE64_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// Decodes base64 and skips newlines. The error is the offset of the first invalid byte.
-pub(super) fn from_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
+pub(super) fn base64_decode(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut out = Vec::with_capacity(text.len() / 4 * 3 + 3);
     let (mut bits, mut count) = (0u32, 0);
     let mut rest = text.iter().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
-    while let Some((at, &byte)) = rest.next() {
+    while let Some((offset, &byte)) = rest.next() {
         if byte == b'=' {
             // Padding is valid only in the third and fourth position of a group, and nothing may follow it.
             match count {
@@ -44,11 +44,11 @@ pub(super) fn from_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
                     None => return Err(text.len()),
                 },
                 3 => out.extend([(bits >> 10) as u8, (bits >> 2) as u8]),
-                _ => return Err(at),
+                _ => return Err(offset),
             }
             return rest.next().map_or(Ok(out), |(next, _)| Err(next));
         }
-        let Some(value) = BASE64.iter().position(|&digit| digit == byte) else { return Err(at) };
+        let Some(value) = BASE64_ALPHABET.iter().position(|&digit| digit == byte) else { return Err(offset) };
         bits = bits << 6 | value as u32;
         count += 1;
         if count == 4 {

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{FUNCTIONS, Function, Scope, Template};
+use super::{FUNCTIONS, Function, Template, TemplateContext};
 
 const LABELS: [(&str, &str); 6] = [
     ("empty", ""),
@@ -13,11 +13,11 @@ const LABELS: [(&str, &str); 6] = [
     ("uni", "日本語é"),
 ];
 
-struct Line;
+struct TestLine;
 
-impl Scope for Line {
+impl TemplateContext for TestLine {
     fn label(&self, name: &str) -> Option<&str> {
-        LABELS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+        LABELS.iter().find(|(label, _)| *label == name).map(|(_, value)| *value)
     }
 
     fn labels(&self, visit: &mut dyn FnMut(&str, &str)) {
@@ -41,7 +41,7 @@ impl Scope for Line {
 /// or `refused` (parse error).
 fn render(template: &str) -> (&'static str, String) {
     let mut out = String::new();
-    match Template::parse(template).map(|template| template.render(&Line, &mut out)) {
+    match Template::parse(template).map(|template| template.render(&TestLine, &mut out)) {
         Ok(Ok(())) => ("renders", out),
         Ok(Err(error)) => ("fails", error.0),
         Err(error) => ("refused", error.0),
@@ -51,16 +51,16 @@ fn render(template: &str) -> (&'static str, String) {
 /// Each line of the data file has a template, its outcome and its output, recorded with Go 1.19 and sprig
 /// 3.2.
 #[test]
-fn answers_as_go() {
-    let mut wrong = Vec::new();
+fn matches_go_output() {
+    let mut mismatches = Vec::new();
     for line in include_str!("tests/go.jsonl").lines() {
         let [template, outcome, text]: [String; 3] = serde_json::from_str(line).unwrap();
         let found = render(&template);
         if found != (outcome.as_str(), text.clone()) {
-            wrong.push(format!("{template}\n  {outcome} {text:?}\n  {} {:?}", found.0, found.1));
+            mismatches.push(format!("{template}\n  {outcome} {text:?}\n  {} {:?}", found.0, found.1));
         }
     }
-    assert!(wrong.is_empty(), "{}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}:\n{}", mismatches.len(), mismatches.join("\n"));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn integer_functions_truncate_decimal_strings() {
 }
 
 #[test]
-fn loops_over_numbers() {
+fn range_iterates_over_integers() {
     assert_eq!(render("{{ range 3 }}{{ . }}{{ end }}"), ("renders", "012".into()));
     assert_eq!(render("{{ range $i := 2 }}{{ $i }},{{ end }}"), ("renders", "0,1,".into()));
     assert_eq!(render("{{ range 0 }}x{{ else }}none{{ end }}"), ("renders", "none".into()));
@@ -95,14 +95,14 @@ fn loops_over_numbers() {
 }
 
 #[test]
-fn a_dot_in_a_regular_expression_ends_at_a_newline() {
+fn regex_dot_does_not_match_newline() {
     assert_eq!(render(r#"{{ regexReplaceAll "a.*" "ab\nc" "x" }}"#), ("renders", "x\nc".into()));
     assert_eq!(render(r#"{{ regexReplaceAll "(?s)a.*" "ab\nc" "x" }}"#), ("renders", "x".into()));
     assert_eq!(render(r#"{{ count (print ".") "a\nb" }}"#), ("renders", "2".into()));
 }
 
 #[test]
-fn groups_are_put_in() {
+fn regex_replacement_expands_groups() {
     let cases =
         [("$1", "b"), ("${1}c", "bc"), ("$1c", ""), ("$$1", "$1"), ("$", "$"), ("${1", "${1"), ("$9", "")];
     for (replacement, expected) in cases {
@@ -115,7 +115,7 @@ fn groups_are_put_in() {
 
 /// Without limits, each of these templates would run for minutes, allocate gigabytes or overflow the stack.
 #[test]
-fn costs_are_bounded() {
+fn expensive_templates_hit_limits() {
     let nested = "{{ range 100000 }}".repeat(5) + &"{{ end }}".repeat(5);
     let deep = format!("{{{{ fromJson `{}` | len }}}}", "[".repeat(100_000));
     let templates = [
@@ -146,7 +146,7 @@ fn costs_are_bounded() {
 }
 
 #[test]
-fn nesting_is_bounded() {
+fn rejects_excessive_nesting() {
     for (open, inner, close) in [("(", "1", ")"), ("{{ if 1 }}", "", "{{ end }}")] {
         for (depth, outcome) in [(45, "renders"), (100_000, "refused")] {
             let nested = format!("{}{inner}{}", open.repeat(depth), close.repeat(depth));
@@ -159,21 +159,21 @@ fn nesting_is_bounded() {
 }
 
 #[test]
-fn a_failed_line_leaves_the_template_usable() {
+fn template_is_reusable_after_error() {
     let template = Template::parse("{{ .n }}{{ div 1 (int .n) }}{{ div 1 (sub .n 5) }}").unwrap();
     for _ in 0..2 {
-        assert!(template.render(&Line, &mut String::new()).is_err());
+        assert!(template.render(&TestLine, &mut String::new()).is_err());
     }
     let template = Template::parse("{{ .n }}").unwrap();
     let mut out = "before ".to_owned();
-    template.clone().render(&Line, &mut out).unwrap();
-    template.render(&Line, &mut out).unwrap();
+    template.clone().render(&TestLine, &mut out).unwrap();
+    template.render(&TestLine, &mut out).unwrap();
     assert_eq!(out, "before 55");
 }
 
 /// Generates mostly valid template fragments, so that some inputs parse and are executed.
-fn piece() -> impl Strategy<Value = String> {
-    let words = [
+fn template_fragment() -> impl Strategy<Value = String> {
+    let tokens = [
         "{{",
         "}}",
         "{{ ",
@@ -226,11 +226,11 @@ fn piece() -> impl Strategy<Value = String> {
     let functions = Function::BUILTINS.iter().chain(FUNCTIONS.into_iter().flatten());
     let names: Vec<&str> = functions.map(|function| function.name).collect();
     prop_oneof![
-        4 => prop::sample::select(words.to_vec()).prop_map(str::to_owned),
+        4 => prop::sample::select(tokens.to_vec()).prop_map(str::to_owned),
         2 => prop::sample::select(names.clone()).prop_map(|name| format!("{name} ")),
         // A function call that is often well formed.
-        3 => (prop::sample::select(names), prop::collection::vec(prop::sample::select(words[23..].to_vec()), 0..5))
-            .prop_map(|(name, words)| format!("{{{{ {name} {} }}}}", words.join(" "))),
+        3 => (prop::sample::select(names), prop::collection::vec(prop::sample::select(tokens[23..].to_vec()), 0..5))
+            .prop_map(|(name, tokens)| format!("{{{{ {name} {} }}}}", tokens.join(" "))),
         1 => any::<String>(),
     ]
 }
@@ -239,8 +239,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn no_text_panics(pieces in prop::collection::vec(piece(), 0..12)) {
-        let (outcome, text) = render(&pieces.concat());
+    fn arbitrary_templates_do_not_panic(fragments in prop::collection::vec(template_fragment(), 0..12)) {
+        let (outcome, text) = render(&fragments.concat());
         prop_assert!(outcome == "renders" || !text.is_empty());
     }
 }

@@ -12,12 +12,12 @@ fn check(query: &str, printed: &str) {
 }
 
 #[track_caller]
-fn refuse(query: &str, error: &str) {
+fn check_error(query: &str, error: &str) {
     assert_eq!(parse(query).unwrap_err().to_string(), error);
 }
 
 #[test]
-fn selectors_and_line_filters() {
+fn parses_selectors_and_line_filters() {
     check(r#"{app="shop",env!~"d.*"}"#, r#"{app="shop", env!~"d.*"}"#);
     check("{app=`a\\b`} # a comment\n |= `\"x\"`", r#"{app="a\\b"} |= "\"x\"""#);
     check(r#"{app="a"} // x"#, r#"{app="a"}"#);
@@ -28,7 +28,7 @@ fn selectors_and_line_filters() {
 }
 
 #[test]
-fn stages() {
+fn parses_pipeline_stages() {
     check(r#"{a="b"}|json|logfmt|unpack|decolorize"#, r#"{a="b"} | json | logfmt | unpack | decolorize"#);
     check(r#"{a="b"} | json x, y="z[0].w""#, r#"{a="b"} | json x="x",y="z[0].w""#);
     check(r#"{a="b"} | logfmt --keep-empty --strict x"#, r#"{a="b"} | logfmt --strict --keep-empty x="x""#);
@@ -44,7 +44,7 @@ fn stages() {
 }
 
 #[test]
-fn label_filters_bind_as_in_loki() {
+fn label_filter_precedence_matches_loki() {
     let filter = |text: &str, printed: &str| {
         check(&format!("{{a=\"b\"}} | {text}"), &format!("{{a=\"b\"}} | {printed}"))
     };
@@ -61,7 +61,7 @@ fn label_filters_bind_as_in_loki() {
 }
 
 #[test]
-fn numbers_durations_and_sizes() {
+fn parses_numbers_durations_and_sizes() {
     let filter = |text: &str| match parse(&format!("{{a=\"b\"}} | x = {text}")) {
         Ok(Expr::Log(log)) => match log.stages.into_iter().next() {
             Some(Stage::Label(LabelFilter::Number(_, _, value))) => format!("{value}"),
@@ -95,7 +95,7 @@ fn numbers_durations_and_sizes() {
 }
 
 #[test]
-fn ranges_stand_before_or_behind_the_pipeline() {
+fn range_may_precede_or_follow_pipeline() {
     let printed =
         r#"sum_over_time({a="b"} | json | unwrap bytes(c) | d=="x"[5m] offset 1h0m0s)"#.replace("==", "=");
     for query in [
@@ -114,7 +114,7 @@ fn ranges_stand_before_or_behind_the_pipeline() {
 }
 
 #[test]
-fn aggregations_take_their_groups_on_either_side() {
+fn grouping_may_precede_or_follow_arguments() {
     let printed = r#"topk by (x,y)(3,rate({a="b"}[1m]))"#;
     check(r#"topk by (x, y) (3, rate({a="b"}[1m]))"#, printed);
     check(r#"TOPK(3, Rate({a="b"}[1m])) By (x, y)"#, printed);
@@ -122,7 +122,7 @@ fn aggregations_take_their_groups_on_either_side() {
 }
 
 #[test]
-fn operators_bind_as_in_arithmetic() {
+fn binary_operators_follow_precedence() {
     check("1 + 2 * 3 - 4", "((1 + (2 * 3)) - 4)");
     check("2 ^ 3 ^ 2 * 5", "((2 ^ (3 ^ 2)) * 5)");
     check("-7 % 3 > bool 1", "((-7 % 3) > bool 1)");
@@ -137,30 +137,33 @@ fn operators_bind_as_in_arithmetic() {
 }
 
 #[test]
-fn what_is_wrong_is_told() {
-    refuse("", "parse error : syntax error: unexpected $end");
-    refuse("{a=\"b\"}\n| json |", "parse error at line 2, col 9: syntax error: unexpected $end");
-    refuse("{a=\"b\"} | é > \"c\"", "parse error at line 1, col 15: syntax error: unexpected STRING");
-    refuse("{a=b}", "parse error at line 1, col 4: syntax error: unexpected IDENTIFIER, expecting STRING");
-    refuse(
+fn reports_syntax_errors() {
+    check_error("", "parse error : syntax error: unexpected $end");
+    check_error("{a=\"b\"}\n| json |", "parse error at line 2, col 9: syntax error: unexpected $end");
+    check_error("{a=\"b\"} | é > \"c\"", "parse error at line 1, col 15: syntax error: unexpected STRING");
+    check_error(
+        "{a=b}",
+        "parse error at line 1, col 4: syntax error: unexpected IDENTIFIER, expecting STRING",
+    );
+    check_error(
         "{json=\"b\"}",
         "parse error at line 1, col 2: syntax error: unexpected json, expecting IDENTIFIER or }",
     );
-    refuse("{a=\"b\"} | x > 0B", "parse error at line 1, col 15: binary literal has no digits");
-    refuse(
+    check_error("{a=\"b\"} | x > 0B", "parse error at line 1, col 15: binary literal has no digits");
+    check_error(
         "{a=\"b\"} == 1",
         "parse error : unexpected type for left leg of binary operation (==): *syntax.MatchersExpr",
     );
-    refuse(
+    check_error(
         "sum_over_time(1, {a=\"b\"} | unwrap c [1m])",
         "parse error : parameter 1 not supported for operation sum_over_time",
     );
-    refuse("rate({a=\"b\"}[1m)", "parse error at line 0, col 13: missing closing ']' in duration");
-    refuse("{a=~\"(\"}", "parse error : error parsing regexp: missing closing ): `(`");
+    check_error("rate({a=\"b\"}[1m)", "parse error at line 0, col 13: missing closing ']' in duration");
+    check_error("{a=~\"(\"}", "parse error : error parsing regexp: missing closing ): `(`");
 }
 
 #[test]
-fn what_would_fail_with_every_line_is_refused() {
+fn rejects_invalid_stages_and_selectors() {
     for stage in [
         "|~ `(`",
         "|> `<a>`",
@@ -185,7 +188,7 @@ fn what_would_fail_with_every_line_is_refused() {
 }
 
 #[test]
-fn selectors_stand_alone() {
+fn parse_selector_accepts_only_matchers() {
     assert_eq!(parse_selector(r#"{a="b", c=~"d"}"#).unwrap().len(), 2);
     for query in [r#"{a="b"} |= "c""#, r#"rate({a="b"}[1m])"#, "1"] {
         assert_eq!(parse_selector(query).unwrap_err().to_string(), "only label matchers are supported");
@@ -193,7 +196,7 @@ fn selectors_stand_alone() {
 }
 
 #[test]
-fn depth_is_bounded() {
+fn rejects_excessive_depth_and_length() {
     let chain = |terms: usize| vec!["1"; terms].join(" + ");
     let tree = parse(&chain(256)).unwrap();
     assert_eq!(parse(&tree.to_string()).unwrap(), tree);
@@ -216,7 +219,7 @@ fn depth_is_bounded() {
 }
 
 #[test]
-fn long_queries_are_broken_up() {
+fn pretty_splits_long_queries() {
     let query = r#"sum by (level) (rate({namespace="shop", service_name="checkout"} |= "payment" | json
         | amount > 100 | unwrap amount | __error__="" [5m])) / 60 > 1 + 1"#;
     let expected = r#"  (

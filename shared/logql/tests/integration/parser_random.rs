@@ -4,12 +4,12 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use tricord_logql::ast::*;
-use tricord_logql::pipeline::{Needs, Pipeline};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_logql::{parse, parse_checked, pretty};
 use tricord_model::{MatchOp, Matcher};
 
 /// LogQL tokens, so that some random inputs are valid queries.
-const WORDS: [&str; 50] = [
+const TOKENS: [&str; 50] = [
     "{",
     "}",
     "(",
@@ -87,7 +87,7 @@ fn number() -> impl Strategy<Value = f64> {
     prop_oneof![-1000..1000i32, any::<i32>()]
         .prop_map(f64::from)
         .boxed()
-        .prop_union(any::<f64>().prop_filter("no text has this number", |value| value.is_finite()).boxed())
+        .prop_union(any::<f64>().prop_filter("LogQL literals are finite", |value| value.is_finite()).boxed())
 }
 
 fn ip() -> impl Strategy<Value = String> {
@@ -115,8 +115,8 @@ fn label_filter() -> impl Strategy<Value = LabelFilter> {
         }),
     ];
     leaf.prop_recursive(3, 8, 2, |inner| {
-        (any::<bool>(), inner.clone(), inner).prop_map(|(both, left, right)| {
-            let join = if both { LabelFilter::And } else { LabelFilter::Or };
+        (any::<bool>(), inner.clone(), inner).prop_map(|(is_and, left, right)| {
+            let join = if is_and { LabelFilter::And } else { LabelFilter::Or };
             join(Box::new(left), Box::new(right))
         })
     })
@@ -141,9 +141,13 @@ fn stage() -> impl Strategy<Value = Stage> {
         vec((label(), path).prop_map(|(label, path)| Extraction { label, path }), 0..3)
     };
     // End with a matcher, because a bare name followed by a `!=` line filter would parse as a matcher.
-    let picks = || {
+    let selectors = || {
         (vec(label(), 0..3), matcher()).prop_map(|(names, last)| {
-            names.into_iter().map(LabelPick::Name).chain([LabelPick::Matching(last)]).collect::<Vec<_>>()
+            names
+                .into_iter()
+                .map(LabelSelector::Name)
+                .chain([LabelSelector::Matching(last)])
+                .collect::<Vec<_>>()
         })
     };
     let format = |label: &str| {
@@ -167,8 +171,8 @@ fn stage() -> impl Strategy<Value = Stage> {
         Just(Stage::LineFormat("{{.a}}\n".to_owned())),
         (format("a"), format("b")).prop_map(|(first, second)| Stage::LabelFormat(vec![first, second])),
         Just(Stage::Decolorize),
-        picks().prop_map(Stage::Drop),
-        picks().prop_map(Stage::Keep),
+        selectors().prop_map(Stage::Drop),
+        selectors().prop_map(Stage::Keep),
     ]
 }
 
@@ -195,8 +199,8 @@ fn range() -> impl Strategy<Value = RangeAggregation> {
     let times = (0..9_000_000_000_000i64, prop_oneof![Just(0), any::<i64>()]);
     let param = number().prop_map(f64::abs);
     (log(), unwrap, times, grouping(), param, 0..4).prop_map(
-        |(log, unwrap, (ms, offset_ns), grouping, param, form)| {
-            let (op, param, unwrap, grouping) = match form {
+        |(log, unwrap, (ms, offset_ns), grouping, param, variant)| {
+            let (op, param, unwrap, grouping) = match variant {
                 0 => (RangeOp::Count, None, None, None),
                 1 => (RangeOp::Rate, None, Some(unwrap), None),
                 2 => (RangeOp::Max, None, Some(unwrap), Some(grouping)),
@@ -210,7 +214,7 @@ fn range() -> impl Strategy<Value = RangeAggregation> {
 fn binary(
     left: MetricExpr,
     right: MetricExpr,
-    matching: Option<Matching>,
+    matching: Option<VectorMatching>,
     return_bool: bool,
     op: usize,
 ) -> MetricExpr {
@@ -231,7 +235,7 @@ fn metric() -> impl Strategy<Value = MetricExpr> {
     leaf.prop_recursive(4, 12, 2, |inner| {
         let side = prop::sample::select(vec![Side::Left, Side::Right]);
         let matching = (any::<bool>(), vec(label(), 0..2), option::of((side, vec(label(), 0..2))))
-            .prop_map(|(on, labels, group)| Matching { on, labels, group });
+            .prop_map(|(on, labels, group)| VectorMatching { on, labels, group });
         prop_oneof![
             (inner.clone(), option::of(grouping()), 1..100u64, any::<bool>()).prop_map(
                 |(expr, grouping, k, top)| {
@@ -255,7 +259,10 @@ fn check_text(text: &str) -> Result<(), TestCaseError> {
     if let Ok(tree) = parse(text) {
         prop_assert_eq!(parse_checked(text), Ok(tree.clone()));
         if let Expr::Log(log) = &tree {
-            prop_assert!(Pipeline::new(log, None, &Needs::All, 0).is_ok(), "taken, and cannot run");
+            prop_assert!(
+                Pipeline::new(log, None, &RequiredLabels::All, 0).is_ok(),
+                "query parses but its pipeline does not compile"
+            );
         }
         prop_assert_eq!(parse(&tree.to_string()), Ok(tree.clone()));
         prop_assert!(parse(&pretty(&tree)).is_ok());
@@ -267,31 +274,31 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_text_is_read_or_refused(text in any::<String>(), stage in any::<String>()) {
+    fn arbitrary_text_does_not_panic(text in any::<String>(), stage in any::<String>()) {
         check_text(&text)?;
         check_text(&format!("{{a=\"b\"}} | {stage}"))?;
     }
 
     #[test]
-    fn any_words_are_read_or_refused(words in vec(prop::sample::select(WORDS.to_vec()), 0..12), space in any::<bool>()) {
-        check_text(&words.join(if space { " " } else { "" }))?;
+    fn arbitrary_tokens_do_not_panic(tokens in vec(prop::sample::select(TOKENS.to_vec()), 0..12), space in any::<bool>()) {
+        check_text(&tokens.join(if space { " " } else { "" }))?;
     }
 
     #[test]
-    fn any_path_is_read_or_refused(path in r#"([ab.\[\]" 01-]|\\["x4]){0,9}"#) {
+    fn arbitrary_paths_do_not_panic(path in r#"([ab.\[\]" 01-]|\\["x4]){0,9}"#) {
         for parser in ["json", "logfmt"] {
             check_text(&format!("{{a=\"b\"}} | {parser} x=`{path}`"))?;
         }
     }
 
     #[test]
-    fn printed_trees_parse_back(metric in metric(), log in log()) {
+    fn printed_trees_round_trip(metric in metric(), log in log()) {
         for tree in [Expr::Metric(metric), Expr::Log(log)] {
             let printed = tree.to_string();
             prop_assert!(!printed.contains('\n'));
             prop_assert_eq!(parse(&printed), Ok(tree.clone()), "{}", printed);
-            let read = pretty(&tree);
-            prop_assert_eq!(parse(&read).map(|again| pretty(&again)), Ok(read.clone()), "{}", read);
+            let formatted = pretty(&tree);
+            prop_assert_eq!(parse(&formatted).map(|reparsed| pretty(&reparsed)), Ok(formatted.clone()), "{}", formatted);
         }
     }
 }

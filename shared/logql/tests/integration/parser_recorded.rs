@@ -7,40 +7,40 @@ use serde_json::Value;
 use tricord_logql::{parse, parse_selector, pretty};
 
 /// Prefixes that distinguish parser errors from errors caused by other parameters or by the data.
-const PARSER_ERRORS: [&str; 3] =
+const PARSER_ERROR_PREFIXES: [&str; 3] =
     ["parse error", "only label matchers are supported", "multi variant queries are disabled"];
 
 /// This query has a duplicate capture group name in a regular expression, which Tricord rejects even though
 /// the names are unused.
-const REFUSED_ONLY_HERE: [&str; 1] = ["a-regex-dialect-029"];
+const REJECTED_ONLY_BY_TRICORD: [&str; 1] = ["a-regex-dialect-029"];
 
-struct Case {
+struct RecordedCase {
     id: String,
     kind: String,
     query: String,
     status: u64,
-    answer: Value,
+    response: Value,
 }
 
-fn cases() -> Vec<Case> {
+fn load_cases() -> Vec<RecordedCase> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql/cases.jsonl");
     let text = std::fs::read_to_string(path).unwrap();
     let mut cases = Vec::new();
     for line in text.lines() {
         let case: Value = serde_json::from_str(line).unwrap();
-        let texts = |value: &Value| match value {
+        let strings = |value: &Value| match value {
             Value::String(text) => vec![text.clone()],
             Value::Array(list) => list.iter().map(|text| text.as_str().unwrap().to_owned()).collect(),
             _ => Vec::new(),
         };
         let params = &case["params"];
-        for query in texts(&params["query"]).into_iter().chain(texts(&params["match[]"])) {
-            cases.push(Case {
+        for query in strings(&params["query"]).into_iter().chain(strings(&params["match[]"])) {
+            cases.push(RecordedCase {
                 id: case["id"].as_str().unwrap().to_owned(),
                 kind: case["kind"].as_str().unwrap().to_owned(),
                 query,
                 status: case["answer"]["status"].as_u64().unwrap(),
-                answer: case["answer"].clone(),
+                response: case["answer"].clone(),
             });
         }
     }
@@ -49,7 +49,7 @@ fn cases() -> Vec<Case> {
 }
 
 /// Parses the query as the case's endpoint would and returns the error, if any.
-fn error(case: &Case) -> Option<String> {
+fn parse_error(case: &RecordedCase) -> Option<String> {
     let takes_selectors = ["labels", "label_values", "series", "index_stats", "detected_labels", "patterns"]
         .contains(&&*case.kind);
     // On these endpoints an empty query selects everything.
@@ -62,79 +62,95 @@ fn error(case: &Case) -> Option<String> {
 }
 
 #[track_caller]
-fn assert_none(differences: &str) {
+fn assert_no_differences(differences: &str) {
     assert!(differences.is_empty(), "\n{differences}");
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded answers")]
-fn queries_are_taken_and_refused_as_recorded() {
+#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+fn accepts_and_rejects_queries_as_recorded() {
     let mut differences = String::new();
-    let (mut refused, mut equal) = (0, 0);
-    let mut unequal = String::new();
-    for case in cases() {
-        let recorded = case.answer["error"].as_str().unwrap_or_default();
+    let (mut rejected, mut equal) = (0, 0);
+    let mut message_mismatches = String::new();
+    for case in load_cases() {
+        let recorded = case.response["error"].as_str().unwrap_or_default();
         let recorded = serde_json::from_str::<Value>(recorded)
             .ok()
             .and_then(|body| body["error"].as_str().map(str::to_owned))
             .unwrap_or_else(|| recorded.to_owned());
-        let expected = PARSER_ERRORS.iter().any(|begin| recorded.starts_with(begin));
-        let found = error(&case);
-        if (expected || REFUSED_ONLY_HERE.contains(&&*case.id)) != found.is_some() {
+        let expected = PARSER_ERROR_PREFIXES.iter().any(|prefix| recorded.starts_with(prefix));
+        let found = parse_error(&case);
+        if (expected || REJECTED_ONLY_BY_TRICORD.contains(&&*case.id)) != found.is_some() {
             writeln!(differences, "{} {}\n  recorded: {recorded}\n  found: {found:?}", case.id, case.query)
                 .unwrap();
         }
         if let Some(found) = found.filter(|_| expected) {
-            refused += 1;
+            rejected += 1;
             if found == recorded {
                 equal += 1;
             } else {
-                writeln!(unequal, "{} {}\n  recorded: {recorded}\n  found:    {found}", case.id, case.query)
-                    .unwrap();
+                writeln!(
+                    message_mismatches,
+                    "{} {}\n  recorded: {recorded}\n  found:    {found}",
+                    case.id, case.query
+                )
+                .unwrap();
             }
         }
     }
-    assert_none(&differences);
-    assert!(refused > 100, "only {refused} queries are refused");
-    assert!(unequal.is_empty(), "{equal} of {refused} error texts are equal; the others:\n{unequal}");
+    assert_no_differences(&differences);
+    assert!(rejected > 100, "only {rejected} queries were rejected");
+    assert!(
+        message_mismatches.is_empty(),
+        "{equal} of {rejected} error messages match; mismatches:\n{message_mismatches}"
+    );
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded answers")]
-fn printed_queries_parse_back() {
+#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+fn printed_queries_round_trip() {
     let mut differences = String::new();
-    for case in cases() {
+    for case in load_cases() {
         let Ok(tree) = parse(&case.query) else { continue };
         let printed = tree.to_string();
-        let again = parse(&printed);
-        if again.as_ref() != Ok(&tree) || printed.contains('\n') {
-            writeln!(differences, "{} {}\n  printed: {printed}\n  again: {again:?}", case.id, case.query)
-                .unwrap();
+        let reparsed = parse(&printed);
+        if reparsed.as_ref() != Ok(&tree) || printed.contains('\n') {
+            writeln!(
+                differences,
+                "{} {}\n  printed: {printed}\n  reparsed: {reparsed:?}",
+                case.id, case.query
+            )
+            .unwrap();
         }
         // Pretty printing folds constants, so the tree may change. Formatting it again must give the same
         // output.
-        let read = pretty(&tree);
-        let again = parse(&read).map(|again| pretty(&again));
-        if again.as_ref() != Ok(&read) {
-            writeln!(differences, "{} {}\n  read: {read}\n  again: {again:?}", case.id, case.query).unwrap();
+        let formatted = pretty(&tree);
+        let reparsed = parse(&formatted).map(|reparsed| pretty(&reparsed));
+        if reparsed.as_ref() != Ok(&formatted) {
+            writeln!(
+                differences,
+                "{} {}\n  formatted: {formatted}\n  reparsed: {reparsed:?}",
+                case.id, case.query
+            )
+            .unwrap();
         }
     }
-    assert_none(&differences);
+    assert_no_differences(&differences);
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded answers")]
+#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
 fn queries_are_formatted_as_recorded() {
     let mut differences = String::new();
-    let formatted: Vec<Case> =
-        cases().into_iter().filter(|case| case.kind == "format_query" && case.status == 200).collect();
+    let formatted: Vec<RecordedCase> =
+        load_cases().into_iter().filter(|case| case.kind == "format_query" && case.status == 200).collect();
     assert!(!formatted.is_empty());
     for case in formatted {
-        let recorded = case.answer["result"].as_str().unwrap();
+        let recorded = case.response["result"].as_str().unwrap();
         let found = pretty(&parse(&case.query).unwrap());
         if found != recorded {
             writeln!(differences, "{}\n  recorded: {recorded}\n  found:    {found}", case.id).unwrap();
         }
     }
-    assert_none(&differences);
+    assert_no_differences(&differences);
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tricord_logql::template::{Scope, Template};
+use tricord_logql::template::{Template, TemplateContext};
 
 const SELECTOR: &str = r#"{service_name="units"} | logfmt"#;
 
@@ -13,13 +13,13 @@ const SELECTOR: &str = r#"{service_name="units"} | logfmt"#;
 const MIDNIGHT_NS: i64 = 1_772_668_800_000_000_000;
 
 #[derive(Clone, Debug, PartialEq)]
-struct Line {
+struct TestLine {
     text: String,
     time_ns: i64,
     labels: BTreeMap<String, String>,
 }
 
-impl Scope for Line {
+impl TemplateContext for TestLine {
     fn label(&self, name: &str) -> Option<&str> {
         self.labels.get(name).map(String::as_str)
     }
@@ -41,19 +41,19 @@ impl Scope for Line {
     }
 }
 
-fn recorded(name: &str) -> PathBuf {
+fn data_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql").join(name)
 }
 
-fn json_lines(name: &str) -> Vec<Value> {
-    let text = std::fs::read_to_string(recorded(name)).unwrap();
+fn read_json_lines(name: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(data_path(name)).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Loads the stream's lines with their labels. This stream has no duplicate keys and no escape sequences.
-fn lines() -> Vec<Line> {
+fn load_lines() -> Vec<TestLine> {
     let stream =
-        json_lines("data.jsonl").into_iter().find(|stream| stream["stream"]["service_name"] == "units");
+        read_json_lines("data.jsonl").into_iter().find(|stream| stream["stream"]["service_name"] == "units");
     let stream = stream.unwrap();
     let mut labels: BTreeMap<String, String> = serde_json::from_value(stream["stream"].clone()).unwrap();
     labels.insert("detected_level".into(), "unknown".into());
@@ -71,54 +71,54 @@ fn lines() -> Vec<Line> {
             }
             rest = after;
         }
-        Line { text: text.into(), time_ns: value[0].as_i64().unwrap(), labels }
+        TestLine { text: text.into(), time_ns: value[0].as_i64().unwrap(), labels }
     };
     stream["values"].as_array().unwrap().iter().map(line).collect()
 }
 
 /// Parses the string literal at the start of `query` and returns it with the remaining input.
-fn text(query: &str) -> Option<(String, &str)> {
+fn parse_string_literal(query: &str) -> Option<(String, &str)> {
     if let Some(raw) = query.strip_prefix('`') {
         let (text, rest) = raw.split_once('`')?;
         return Some((text.into(), rest));
     }
     let mut escaped = false;
     let end = query.strip_prefix('"')?.find(|character| {
-        let ends = character == '"' && !escaped;
+        let is_closing_quote = character == '"' && !escaped;
         escaped = character == '\\' && !escaped;
-        ends
+        is_closing_quote
     })?;
     // These queries use only escape sequences that are also valid in JSON.
     Some((serde_json::from_str(&query[..end + 2]).ok()?, &query[end + 2..]))
 }
 
-enum Stage {
+enum FormatStage {
     Line(String),
     Label(String, String),
     Rename(String, String),
 }
 
 /// Parses the stages after `SELECTOR`. Returns `None` unless all of them are `line_format` or `label_format`.
-fn stages(query: &str) -> Option<Vec<Stage>> {
+fn parse_format_stages(query: &str) -> Option<Vec<FormatStage>> {
     let mut stages = Vec::new();
     let mut rest = query.strip_prefix(SELECTOR)?.trim();
     while !rest.is_empty() {
         rest = rest.strip_prefix('|')?.trim_start();
         if let Some(line) = rest.strip_prefix("line_format") {
-            let (template, after) = text(line.trim_start())?;
-            stages.push(Stage::Line(template));
+            let (template, after) = parse_string_literal(line.trim_start())?;
+            stages.push(FormatStage::Line(template));
             rest = after.trim_start();
             continue;
         }
         rest = rest.strip_prefix("label_format")?;
         loop {
             let (name, after) = rest.trim_start().split_once('=')?;
-            if let Some((template, after)) = text(after) {
-                stages.push(Stage::Label(name.into(), template));
+            if let Some((template, after)) = parse_string_literal(after) {
+                stages.push(FormatStage::Label(name.into(), template));
                 rest = after.trim_start();
             } else {
                 let end = after.find([',', ' ', '|']).unwrap_or(after.len());
-                stages.push(Stage::Rename(name.into(), after[..end].into()));
+                stages.push(FormatStage::Rename(name.into(), after[..end].into()));
                 rest = after[end..].trim_start();
             }
             let Some(next) = rest.strip_prefix(',') else { break };
@@ -128,12 +128,12 @@ fn stages(query: &str) -> Option<Vec<Stage>> {
     (!stages.is_empty()).then_some(stages)
 }
 
-fn apply(stages: &[Stage], line: &mut Line) {
+fn apply(stages: &[FormatStage], line: &mut TestLine) {
     for stage in stages {
         let (name, text) = match stage {
-            Stage::Line(text) => ("line", text),
-            Stage::Label(_, text) => ("label", text),
-            Stage::Rename(to, from) => {
+            FormatStage::Line(text) => ("line", text),
+            FormatStage::Label(_, text) => ("label", text),
+            FormatStage::Rename(to, from) => {
                 if let Some(value) = line.labels.remove(from) {
                     line.labels.insert(to.clone(), value);
                 }
@@ -142,7 +142,7 @@ fn apply(stages: &[Stage], line: &mut Line) {
         };
         let mut out = String::new();
         match (Template::parse_named(name, text).unwrap().render(line, &mut out), stage) {
-            (Ok(()), Stage::Label(name, _)) => drop(line.labels.insert(name.clone(), out)),
+            (Ok(()), FormatStage::Label(name, _)) => drop(line.labels.insert(name.clone(), out)),
             (Ok(()), _) => line.text = out,
             (Err(error), _) => {
                 line.labels.insert("__error__".into(), "TemplateFormatErr".into());
@@ -153,32 +153,32 @@ fn apply(stages: &[Stage], line: &mut Line) {
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded answers")]
-fn templates_answer_as_recorded() {
-    let lines = lines();
-    let (mut compared, mut refused, mut wrong) = (0, 0, Vec::new());
-    for case in json_lines("cases.jsonl") {
+#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+fn template_output_matches_recording() {
+    let lines = load_lines();
+    let (mut compared, mut rejected, mut mismatches) = (0, 0, Vec::new());
+    for case in read_json_lines("cases.jsonl") {
         let query = case["params"]["query"].as_str().unwrap_or_default();
         let error = case["answer"]["error"].as_str().unwrap_or_default();
         if case["kind"] != "range" || !error.is_empty() && !error.contains("invalid line template: ") {
             continue;
         }
-        let Some(stages) = stages(query) else { continue };
+        let Some(stages) = parse_format_stages(query) else { continue };
         if let Some((_, reason)) = error.split_once("invalid line template: ") {
-            let Stage::Line(template) = &stages[0] else { panic!("{query}") };
+            let FormatStage::Line(template) = &stages[0] else { panic!("{query}") };
             let found = Template::parse(template).map(|_| ()).map_err(|error| error.0);
             if found != Err(reason.trim().to_owned()) {
-                wrong.push(format!("{query}\n  expected {reason}\n  found    {found:?}"));
+                mismatches.push(format!("{query}\n  expected {reason}\n  found    {found:?}"));
             }
-            refused += 1;
+            rejected += 1;
             continue;
         }
-        let mut expected: Vec<Line> = Vec::new();
+        let mut expected: Vec<TestLine> = Vec::new();
         for stream in case["answer"]["result"].as_array().unwrap() {
             let labels: BTreeMap<String, String> = serde_json::from_value(stream["stream"].clone()).unwrap();
             for value in stream["values"].as_array().unwrap() {
                 let text = value[1].as_str().unwrap().to_owned();
-                expected.push(Line { text, time_ns: value[0].as_i64().unwrap(), labels: labels.clone() });
+                expected.push(TestLine { text, time_ns: value[0].as_i64().unwrap(), labels: labels.clone() });
             }
         }
         expected.sort_by_key(|line| line.time_ns);
@@ -196,12 +196,12 @@ fn templates_answer_as_recorded() {
         }
         found.iter_mut().for_each(|line| apply(&stages, line));
         if expected.len() != found.len() {
-            wrong.push(format!("{query}\n  {} lines, not {}", found.len(), expected.len()));
+            mismatches.push(format!("{query}\n  {} lines, not {}", found.len(), expected.len()));
         } else if let Some((expected, found)) = expected.iter().zip(&found).find(|(a, b)| a != b) {
-            wrong.push(format!("{query}\n  expected {expected:?}\n  found    {found:?}"));
+            mismatches.push(format!("{query}\n  expected {expected:?}\n  found    {found:?}"));
         }
         compared += 1;
     }
-    assert!(wrong.is_empty(), "{} of {compared} differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(compared >= 188 && refused >= 3, "only {compared} and {refused} cases were found");
+    assert!(mismatches.is_empty(), "{} of {compared} differ:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(compared >= 188 && rejected >= 3, "too few cases: {compared} compared and {rejected} rejected");
 }

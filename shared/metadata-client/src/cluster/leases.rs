@@ -12,34 +12,34 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, Metadata};
 use uuid::Uuid;
 
-use super::Cluster;
-use crate::members::Members;
+use super::ClusterHandle;
+use crate::members::MemberClient;
 use crate::rules::{RuleBuckets, RuleKey, RuleLease};
 
 /// Total timeout for a lease request, including the final request that releases the leases at shutdown.
-const LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a call to one member. It is much shorter than a lease, which leaves time to try other members.
-pub(super) const TRY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after a failed request, before jitter.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Number of consecutive failures that triggers a warning. A leader election or cluster startup causes fewer.
-const TOLD: u32 = 8;
+const FAILURES_BEFORE_WARNING: u32 = 8;
 /// Minimum interval between lease requests, even if rules change more often.
-const MIN_GAP: Duration = Duration::from_millis(100);
+const MIN_RENEW_INTERVAL: Duration = Duration::from_millis(100);
 /// Upper limit on the renewal interval that the metadata service specifies.
-const MAX_GAP: Duration = Duration::from_secs(10);
+const MAX_RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handle to this process's rule leases. Dropping it stops the renewals, and the buckets move to other
 /// processes when the leases expire.
 pub struct RuleLeases {
     buckets: Arc<watch::Sender<Arc<RuleBuckets>>>,
-    stop: oneshot::Sender<Stop>,
+    stop: oneshot::Sender<GracefulStop>,
     done: oneshot::Receiver<()>,
 }
 
 /// Signal to release the leases before stopping. If the sender is dropped instead, the leases are left to
 /// expire.
-struct Stop;
+struct GracefulStop;
 
 impl RuleLeases {
     /// Returns the lease for a rule group, if this process holds an unexpired lease. Call it immediately
@@ -58,7 +58,7 @@ impl RuleLeases {
     /// Returns a receiver that is notified when buckets are gained or lost. Renewals do not trigger a
     /// notification. A lease can also expire without a notification, so callers must check its expiry time.
     #[must_use]
-    pub fn changed(&self) -> watch::Receiver<Arc<RuleBuckets>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<RuleBuckets>> {
         self.buckets.subscribe()
     }
 
@@ -66,98 +66,102 @@ impl RuleLeases {
     /// evaluation has finished. Takes at most a few seconds.
     pub async fn stop(self) {
         // These fail only if the task has already exited.
-        let _ = self.stop.send(Stop);
+        let _ = self.stop.send(GracefulStop);
         let _ = self.done.await;
     }
 }
 
 /// Background task that requests and renews the leases.
-pub(super) struct Lender {
-    cluster: Cluster,
-    members: Members,
+pub(super) struct LeaseRenewer {
+    cluster: ClusterHandle,
+    members: MemberClient,
     /// Unique per process start, so that a restarted process at the same address does not inherit the old
     /// leases.
-    ruler: String,
+    ruler_id: String,
     address: String,
 }
 
-impl Lender {
-    pub(super) fn new(cluster: Cluster, members: Members, address: &str) -> Self {
-        Self { cluster, members, ruler: Uuid::new_v4().simple().to_string(), address: address.to_owned() }
+impl LeaseRenewer {
+    pub(super) fn new(cluster: ClusterHandle, members: MemberClient, address: &str) -> Self {
+        Self { cluster, members, ruler_id: Uuid::new_v4().simple().to_string(), address: address.to_owned() }
     }
 
     /// Spawns the renewal task.
     pub(super) fn start(self) -> RuleLeases {
         let buckets: Arc<watch::Sender<Arc<RuleBuckets>>> = Arc::default();
-        let (stop, stopped) = oneshot::channel();
-        let (ended, done) = oneshot::channel();
-        let held = buckets.clone();
+        let (stop, stop_receiver) = oneshot::channel();
+        let (done_sender, done) = oneshot::channel();
+        let publisher = buckets.clone();
         tokio::spawn(async move {
-            self.run(&held, stopped).await;
-            let _ = ended.send(());
+            self.run(&publisher, stop_receiver).await;
+            let _ = done_sender.send(());
         });
         RuleLeases { buckets, stop, done }
     }
 
-    async fn run(self, buckets: &watch::Sender<Arc<RuleBuckets>>, mut stopped: oneshot::Receiver<Stop>) {
+    async fn run(
+        self,
+        buckets: &watch::Sender<Arc<RuleBuckets>>,
+        mut stop_receiver: oneshot::Receiver<GracefulStop>,
+    ) {
         // The cluster may not exist until the first shard map arrives.
-        let mut maps = self.cluster.changed();
+        let mut maps = self.cluster.subscribe();
         tokio::select! {
-            _ = &mut stopped => return,
+            _ = &mut stop_receiver => return,
             _ = maps.wait_for(|map| !map.cluster_id.is_empty()) => {}
         }
-        let mut changed = self.cluster.rules_changed();
+        let mut rule_changes = self.cluster.subscribe_rules();
         let mut failures = 0;
         let mut held = Arc::<RuleBuckets>::default();
-        let goodbye = loop {
-            changed.borrow_and_update();
+        let is_graceful = loop {
+            rule_changes.borrow_and_update();
             let result = tokio::select! {
-                end = &mut stopped => break end.is_ok(),
-                result = self.ask(&held, false) => result,
+                end = &mut stop_receiver => break end.is_ok(),
+                result = self.request_leases(&held, false) => result,
             };
-            let wait = match &result {
-                Ok((sent, answer)) => {
-                    held = Arc::new(held.renewed(answer, *sent));
-                    buckets.send_if_modified(|shown| {
-                        let is_news = !shown.is_same(&held);
-                        shown.clone_from(&held);
-                        is_news
+            let delay = match &result {
+                Ok((sent_at, response)) => {
+                    held = Arc::new(held.with_renewal(response, *sent_at));
+                    buckets.send_if_modified(|published| {
+                        let has_changed = !published.has_same_assignment(&held);
+                        published.clone_from(&held);
+                        has_changed
                     });
-                    Duration::from_millis(answer.next_ms).clamp(MIN_GAP, MAX_GAP)
+                    Duration::from_millis(response.next_ms).clamp(MIN_RENEW_INTERVAL, MAX_RENEW_INTERVAL)
                 }
-                Err(_) => RETRY.mul_f64(rand::random_range(0.5..=1.0)),
+                Err(_) => RETRY_BACKOFF.mul_f64(rand::random_range(0.5..=1.0)),
             };
             match &result {
-                Ok(_) if failures >= TOLD => {
-                    tracing::info!("metadata lends this process rules to evaluate again");
+                Ok(_) if failures >= FAILURES_BEFORE_WARNING => {
+                    tracing::info!("rule lease renewal recovered");
                 }
-                Err(error) if failures + 1 == TOLD => {
-                    tracing::warn!(%error, "metadata lends this process no rules to evaluate");
+                Err(error) if failures + 1 == FAILURES_BEFORE_WARNING => {
+                    tracing::warn!(%error, "cannot acquire or renew rule leases");
                 }
                 _ => {}
             }
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
-            let rest = async {
-                sleep(MIN_GAP).await;
+            let next_renewal = async {
+                sleep(MIN_RENEW_INTERVAL).await;
                 // Renew early if rulers join or leave, because buckets may have been reassigned to this
                 // process.
-                let _ = timeout(wait.saturating_sub(MIN_GAP), changed.changed()).await;
+                let _ = timeout(delay.saturating_sub(MIN_RENEW_INTERVAL), rule_changes.changed()).await;
             };
             tokio::select! {
-                end = &mut stopped => break end.is_ok(),
-                () = rest => {}
+                end = &mut stop_receiver => break end.is_ok(),
+                () = next_renewal => {}
             }
         };
-        if goodbye {
+        if is_graceful {
             buckets.send_replace(Arc::default());
-            if let Err(error) = self.ask(&held, true).await {
-                tracing::debug!(%error, "metadata did not take the leases of rules back");
+            if let Err(error) = self.request_leases(&held, true).await {
+                tracing::debug!(%error, "cannot release rule leases");
             }
         }
     }
 
     /// Requests leases, or releases them if `leaving` is set. Returns the send time and the response.
-    async fn ask(
+    async fn request_leases(
         &self,
         held: &RuleBuckets,
         leaving: bool,
@@ -166,18 +170,18 @@ impl Lender {
         let request = pb::LeaseRulesRequest {
             cluster_id: map.cluster_id.clone(),
             map_version: map.version,
-            ruler: self.ruler.clone(),
+            ruler: self.ruler_id.clone(),
             address: self.address.clone(),
-            held: held.held(),
+            held: held.to_proto(),
             leaving,
         };
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move {
-                let sent = Instant::now();
-                Ok((sent, member.lease_rules(request).await?))
+                let sent_at = Instant::now();
+                Ok((sent_at, member.lease_rules(request).await?))
             }
         };
-        self.members.call(LIMIT, ask).await
+        self.members.call(REQUEST_TIMEOUT, rpc).await
     }
 }

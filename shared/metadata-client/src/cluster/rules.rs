@@ -8,41 +8,43 @@ use tokio::sync::watch;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
-use super::Cluster;
-use super::leases::{Lender, RuleLeases, TRY_TIMEOUT};
+use super::ClusterHandle;
+use super::leases::{ATTEMPT_TIMEOUT, LeaseRenewer, RuleLeases};
 use crate::rules::{RuleGroups, RuleKey};
 
 /// This process's cache of the rule groups.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct RuleCache {
     /// The newest revision that the shard map watch has reported.
     pub(super) revision: Arc<watch::Sender<u64>>,
     /// The most recently fetched rule groups.
     groups: Mutex<Arc<RuleGroups>>,
 }
 
-impl Cluster {
+impl ClusterHandle {
     /// Fetches the current rule groups. Only the changes since the last call are transferred.
     ///
     /// # Errors
     /// The last error if no leader responds within `timeout`.
-    pub async fn rule_groups(&self, limit: Duration) -> Result<Arc<RuleGroups>, Error> {
-        let known = self.0.rules.groups.lock().clone();
-        let request =
-            pb::RuleGroupsRequest { cluster_id: self.cluster_id(limit).await?, revision: known.revision };
-        let ask = |member: Arc<dyn Metadata>| {
+    pub async fn rule_groups(&self, timeout: Duration) -> Result<Arc<RuleGroups>, Error> {
+        let cached = self.0.rules.groups.lock().clone();
+        let request = pb::RuleGroupsRequest {
+            cluster_id: self.wait_for_cluster_id(timeout).await?,
+            revision: cached.revision,
+        };
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.rule_groups(request).await }
         };
-        let news = self.ask(limit, ask).await?;
-        if news.revision == known.revision {
-            return Ok(known);
+        let response = self.call_leader(timeout, rpc).await?;
+        if response.revision == cached.revision {
+            return Ok(cached);
         }
-        let whole = news.whole;
-        let groups = Arc::new(known.with(news)?);
-        let mut last = self.0.rules.groups.lock();
-        if whole || last.revision < groups.revision {
-            last.clone_from(&groups);
+        let is_full_snapshot = response.whole;
+        let groups = Arc::new(cached.with_changes(response)?);
+        let mut latest = self.0.rules.groups.lock();
+        if is_full_snapshot || latest.revision < groups.revision {
+            latest.clone_from(&groups);
         }
         Ok(groups)
     }
@@ -51,7 +53,7 @@ impl Cluster {
     /// rule group or the assignment of buckets changes. The value is 0 until the metadata service first
     /// reports a revision.
     #[must_use]
-    pub fn rules_changed(&self) -> watch::Receiver<u64> {
+    pub fn subscribe_rules(&self) -> watch::Receiver<u64> {
         self.0.rules.revision.subscribe()
     }
 
@@ -69,21 +71,21 @@ impl Cluster {
     pub async fn set_rule_group(
         &self,
         key: &RuleKey,
-        expected: Option<u64>,
+        expected_revision: Option<u64>,
         text: Option<&str>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<u64, Error> {
         let request = pb::SetRuleGroupRequest {
-            cluster_id: self.cluster_id(limit).await?,
+            cluster_id: self.wait_for_cluster_id(timeout).await?,
             key: Some(key.to_proto()),
-            expected,
+            expected: expected_revision,
             text: text.map(str::to_owned),
         };
-        let ask = |member: Arc<dyn Metadata>| {
+        let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.set_rule_group(request).await }
         };
-        Ok(self.ask(limit, ask).await?.revision)
+        Ok(self.call_leader(timeout, rpc).await?.revision)
     }
 
     /// Joins the processes that evaluate rules and starts acquiring leases. `address` is the `host:port` at
@@ -93,17 +95,17 @@ impl Cluster {
     ///
     /// # Errors
     /// `Unavailable` if the shard map is fixed, because there is no metadata service to grant leases.
-    pub fn rule_leases(&self, address: &str) -> Result<RuleLeases, Error> {
-        let members = self.members()?.separate(TRY_TIMEOUT);
-        Ok(Lender::new(self.clone(), members, address).start())
+    pub fn start_rule_leases(&self, address: &str) -> Result<RuleLeases, Error> {
+        let members = self.members()?.fork(ATTEMPT_TIMEOUT);
+        Ok(LeaseRenewer::new(self.clone(), members, address).start())
     }
 
     /// Waits for the first shard map and returns its cluster ID. Requests carry the ID so that they cannot
     /// read or change another cluster's rule groups.
-    async fn cluster_id(&self, limit: Duration) -> Result<String, Error> {
+    async fn wait_for_cluster_id(&self, timeout: Duration) -> Result<String, Error> {
         self.members()?;
-        let map = self.wait_for(limit, |map| !map.cluster_id.is_empty()).await;
-        let none = |_| Error::new(ErrorKind::Unavailable, "the cluster has no shard map yet");
-        Ok(map.map_err(none)?.cluster_id.clone())
+        let map = self.wait_for(timeout, |map| !map.cluster_id.is_empty()).await;
+        let unavailable = |_| Error::new(ErrorKind::Unavailable, "the cluster has no shard map yet");
+        Ok(map.map_err(unavailable)?.cluster_id.clone())
     }
 }

@@ -10,7 +10,7 @@ use tricord_wire::{ResponseStream, proto::datanode as dn};
 use super::*;
 use crate::convert;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn node(id: u64, rpc: &str) -> NodeInfo {
     NodeInfo {
@@ -45,106 +45,106 @@ fn map(version: u64) -> ShardMap {
 }
 
 /// A scripted metadata member. If `leader` is set, it redirects calls to that address.
-struct Fake {
+struct FakeMember {
     leader: Option<&'static str>,
     maps: watch::Sender<ShardMap>,
-    beats: AtomicUsize,
-    goodbyes: AtomicUsize,
+    heartbeats: AtomicUsize,
+    deregistrations: AtomicUsize,
     registrations: AtomicUsize,
-    forgets: AtomicUsize,
+    not_found_responses: AtomicUsize,
 }
 
-impl Fake {
+impl FakeMember {
     fn new(leader: Option<&'static str>, map: ShardMap) -> Arc<Self> {
         let maps = watch::Sender::new(map);
         let zero = AtomicUsize::default;
         Arc::new(Self {
             leader,
             maps,
-            beats: zero(),
-            goodbyes: zero(),
+            heartbeats: zero(),
+            deregistrations: zero(),
             registrations: zero(),
-            forgets: zero(),
+            not_found_responses: zero(),
         })
     }
 
-    fn check(&self) -> Result<(), Error> {
-        let not =
+    fn check_leader(&self) -> Result<(), Error> {
+        let not_leader =
             |leader| Error::new(ErrorKind::NotServing, format!("this member does not lead, ask {leader}"));
-        self.leader.map_or(Ok(()), |leader| Err(not(leader)))
+        self.leader.map_or(Ok(()), |leader| Err(not_leader(leader)))
     }
 }
 
-fn unused<T>() -> Result<T, Error> {
-    Err(Error::new(ErrorKind::Invalid, "not part of this test"))
+fn unsupported<T>() -> Result<T, Error> {
+    Err(Error::new(ErrorKind::Invalid, "not implemented by this fake"))
 }
 
 #[async_trait::async_trait]
-impl Metadata for Fake {
+impl Metadata for FakeMember {
     async fn register(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Error> {
-        self.check()?;
+        self.check_leader()?;
         self.registrations.fetch_add(1, Ordering::SeqCst);
         let node = if request.node == 0 { 7 } else { request.node };
         Ok(pb::RegisterResponse { node, cluster_id: "c".into(), shards: 1 })
     }
     async fn heartbeat(&self, request: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
-        self.check()?;
-        let forget = |left: usize| left.checked_sub(1);
-        if self.forgets.fetch_update(Ordering::SeqCst, Ordering::SeqCst, forget).is_ok() {
+        self.check_leader()?;
+        let decrement = |remaining: usize| remaining.checked_sub(1);
+        if self.not_found_responses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
             return Err(Error::new(ErrorKind::NotFound, "node 7 is not registered"));
         }
-        let counter = if request.leaving { &self.goodbyes } else { &self.beats };
+        let counter = if request.leaving { &self.deregistrations } else { &self.heartbeats };
         counter.fetch_add(1, Ordering::SeqCst);
         Ok(pb::HeartbeatResponse { map_version: 1, lease_ms: 150 })
     }
     async fn visit(&self, _: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn propose(&self, _: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn status(&self, _: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
-        self.check()?;
+        self.check_leader()?;
         Ok(pb::MetadataStatusResponse { raft_term: 5, ..Default::default() })
     }
     async fn init(&self, _: pb::InitRequest) -> Result<pb::InitResponse, Error> {
         Ok(pb::InitResponse { cluster_id: self.leader.unwrap_or("first").to_owned() })
     }
     async fn change_member(&self, _: pb::ChangeMemberRequest) -> Result<pb::ChangeMemberResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn drain(&self, _: pb::DrainRequest) -> Result<pb::DrainResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn gone(&self, _: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn set_limits(&self, _: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn set_credential(&self, _: pb::SetCredentialRequest) -> Result<pb::SetCredentialResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn rule_groups(&self, _: pb::RuleGroupsRequest) -> Result<pb::RuleGroupsResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn set_rule_group(&self, _: pb::SetRuleGroupRequest) -> Result<pb::SetRuleGroupResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn lease_rules(&self, _: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn raft(&self, _: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
-        unused()
+        unsupported()
     }
     async fn watch(&self, _: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error> {
         let maps = self.maps.subscribe();
         let next = |mut maps: watch::Receiver<ShardMap>| async move {
             let map = convert::map_to_proto(&maps.borrow_and_update());
-            let sent = if map.version == u64::MAX {
+            let first_item = if map.version == u64::MAX {
                 Err(Error::new(ErrorKind::Unavailable, "this member stops"))
             } else {
                 Ok(map)
@@ -156,19 +156,19 @@ impl Metadata for Fake {
                 let stop = || Error::new(ErrorKind::Unavailable, "this member stops");
                 Some((if stops { Err(stop()) } else { Ok(map) }, maps))
             });
-            futures::stream::iter([sent]).chain(rest)
+            futures::stream::iter([first_item]).chain(rest)
         };
         Ok(next(maps).await.boxed())
     }
 }
 
 /// A data node that fails every call with its name as the error message.
-struct Silent(String);
+struct FakeDataNode(String);
 
 macro_rules! silent {
     ($($method:ident($request:ty) -> $response:ty;)*) => {
         #[async_trait::async_trait]
-        impl DataNode for Silent {
+        impl DataNode for FakeDataNode {
             $(async fn $method(&self, _: $request) -> Result<$response, Error> {
                 Err(Error::new(ErrorKind::Invalid, self.0.clone()))
             })*
@@ -188,9 +188,9 @@ silent! {
     status(dn::NodeStatusRequest) -> dn::NodeStatusResponse;
 }
 
-struct Book(HashMap<&'static str, Arc<Fake>>);
+struct FakeDialer(HashMap<&'static str, Arc<FakeMember>>);
 
-impl Dial for Book {
+impl Dialer for FakeDialer {
     fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error> {
         match self.0.get(address) {
             Some(fake) => Ok(fake.clone()),
@@ -198,109 +198,109 @@ impl Dial for Book {
         }
     }
     fn data_node(&self, address: &str) -> Result<Arc<dyn DataNode>, Error> {
-        Ok(Arc::new(Silent(address.to_owned())))
+        Ok(Arc::new(FakeDataNode(address.to_owned())))
     }
 }
 
-fn two_members(first: &Arc<Fake>, second: &Arc<Fake>) -> Cluster {
-    let book = Book(HashMap::from([("m1:1", first.clone()), ("m2:1", second.clone())]));
-    Cluster::with_dialer(&["m1:1".to_owned(), "m2:1".to_owned()], Arc::new(book)).unwrap()
+fn connect_to_members(first: &Arc<FakeMember>, second: &Arc<FakeMember>) -> ClusterHandle {
+    let dialer = FakeDialer(HashMap::from([("m1:1", first.clone()), ("m2:1", second.clone())]));
+    ClusterHandle::with_dialer(&["m1:1".to_owned(), "m2:1".to_owned()], Arc::new(dialer)).unwrap()
 }
 
 #[tokio::test]
-async fn calls_follow_the_hint_to_the_leader_and_a_bootstrap_does_not() {
-    let (first, second) = (Fake::new(Some("m2:1"), map(1)), Fake::new(None, map(1)));
-    let cluster = two_members(&first, &second);
-    assert_eq!(cluster.status(LIMIT).await.unwrap().raft_term, 5);
-    let born = cluster.init(pb::InitRequest::default(), LIMIT).await.unwrap();
-    assert_eq!(born.cluster_id, "m2:1", "the first member was asked");
+async fn calls_follow_leader_hint_except_init() {
+    let (first, second) = (FakeMember::new(Some("m2:1"), map(1)), FakeMember::new(None, map(1)));
+    let cluster = connect_to_members(&first, &second);
+    assert_eq!(cluster.status(TIMEOUT).await.unwrap().raft_term, 5);
+    let response = cluster.init(pb::InitRequest::default(), TIMEOUT).await.unwrap();
+    assert_eq!(response.cluster_id, "m2:1", "init must go to the first member");
 }
 
 #[tokio::test]
-async fn the_watch_moves_to_another_member_and_never_goes_back_in_time() {
-    let (first, second) = (Fake::new(None, map(5)), Fake::new(None, map(4)));
-    let cluster = two_members(&first, &second);
-    assert_eq!(cluster.wait_ready(LIMIT).await.unwrap().version, 5);
+async fn watch_fails_over_and_ignores_older_maps() {
+    let (first, second) = (FakeMember::new(None, map(5)), FakeMember::new(None, map(4)));
+    let cluster = connect_to_members(&first, &second);
+    assert_eq!(cluster.wait_ready(TIMEOUT).await.unwrap().version, 5);
     // The first member stops. The second lags until it publishes version 6.
     first.maps.send_replace(map(u64::MAX));
     second.maps.send_replace(map(6));
-    assert_eq!(cluster.newer_than(5, LIMIT).await.unwrap().version, 6);
-    assert!(cluster.map_age() < LIMIT);
+    assert_eq!(cluster.wait_for_newer_map(5, TIMEOUT).await.unwrap().version, 6);
+    assert!(cluster.map_age() < TIMEOUT);
 }
 
 #[tokio::test]
-async fn a_map_of_another_cluster_is_not_taken() {
-    let (first, second) = (Fake::new(None, map(5)), Fake::new(None, map(5)));
-    let cluster = two_members(&first, &second);
-    cluster.wait_ready(LIMIT).await.unwrap();
+async fn ignores_map_from_another_cluster() {
+    let (first, second) = (FakeMember::new(None, map(5)), FakeMember::new(None, map(5)));
+    let cluster = connect_to_members(&first, &second);
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     first.maps.send_replace(ShardMap { cluster_id: "other".into(), ..map(8) });
     second.maps.send_replace(map(7));
-    assert_eq!(cluster.newer_than(5, LIMIT).await.unwrap().version, 7);
+    assert_eq!(cluster.wait_for_newer_map(5, TIMEOUT).await.unwrap().version, 7);
 }
 
 #[tokio::test]
-async fn heartbeats_come_from_their_own_thread_and_end_with_a_goodbye() {
-    let (first, second) = (Fake::new(Some("m2:1"), map(1)), Fake::new(None, map(1)));
-    second.forgets.store(1, Ordering::SeqCst);
-    let cluster = two_members(&first, &second);
+async fn heartbeats_run_on_dedicated_thread_and_deregister() {
+    let (first, second) = (FakeMember::new(Some("m2:1"), map(1)), FakeMember::new(None, map(1)));
+    second.not_found_responses.store(1, Ordering::SeqCst);
+    let cluster = connect_to_members(&first, &second);
     let dir = tempfile::tempdir().unwrap();
     let address = NodeAddress { role: "querier".into(), rpc: "x:1".into(), ..Default::default() };
-    let identity = cluster.register(Some(dir.path()), &address, LIMIT).await.unwrap();
-    assert_eq!(Identity::load(dir.path()).unwrap(), Some(identity.clone()));
-    let heartbeat = cluster.start_heartbeat(&identity, &address, Report::default).unwrap();
+    let identity = cluster.register(Some(dir.path()), &address, TIMEOUT).await.unwrap();
+    assert_eq!(NodeIdentity::load(dir.path()).unwrap(), Some(identity.clone()));
+    let heartbeat = cluster.start_heartbeat(&identity, &address, HeartbeatReport::default).unwrap();
     // Heartbeats must continue while this runtime's only thread is blocked.
-    let deadline = std::time::Instant::now() + LIMIT;
-    while second.beats.load(Ordering::SeqCst) < 3 {
+    let deadline = std::time::Instant::now() + TIMEOUT;
+    while second.heartbeats.load(Ordering::SeqCst) < 3 {
         assert!(std::time::Instant::now() < deadline);
         std::thread::sleep(Duration::from_millis(10));
     }
-    assert_eq!(second.registrations.load(Ordering::SeqCst), 2, "a forgotten node registers again");
+    assert_eq!(second.registrations.load(Ordering::SeqCst), 2, "a node must register again after NotFound");
     heartbeat.stop().await;
-    assert_eq!(second.goodbyes.load(Ordering::SeqCst), 1);
+    assert_eq!(second.deregistrations.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn clients_follow_a_node_to_its_new_address() {
-    let (first, second) = (Fake::new(None, map(1)), Fake::new(None, map(1)));
-    let cluster = two_members(&first, &second);
-    cluster.wait_ready(LIMIT).await.unwrap();
-    let asked = |node: Arc<dyn DataNode>| async move {
+async fn reconnects_when_node_address_changes() {
+    let (first, second) = (FakeMember::new(None, map(1)), FakeMember::new(None, map(1)));
+    let cluster = connect_to_members(&first, &second);
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    let name_of = |node: Arc<dyn DataNode>| async move {
         node.flush(dn::FlushRequest::default()).await.unwrap_err().message
     };
-    let before = cluster.data_node(NodeId(2)).unwrap();
-    assert!(Arc::ptr_eq(&before, &cluster.data_node(NodeId(2)).unwrap()), "connections are kept");
-    assert_eq!(asked(before).await, "b:1");
+    let client = cluster.data_node(NodeId(2)).unwrap();
+    assert!(Arc::ptr_eq(&client, &cluster.data_node(NodeId(2)).unwrap()), "clients must be cached");
+    assert_eq!(name_of(client).await, "b:1");
     first.maps.send_replace(ShardMap { nodes: vec![node(1, "a:1"), node(2, "c:1")], ..map(2) });
-    cluster.newer_than(1, LIMIT).await.unwrap();
-    assert_eq!(asked(cluster.data_node(NodeId(2)).unwrap()).await, "c:1");
+    cluster.wait_for_newer_map(1, TIMEOUT).await.unwrap();
+    assert_eq!(name_of(cluster.data_node(NodeId(2)).unwrap()).await, "c:1");
     assert_eq!(cluster.data_node(NodeId(9)).err().unwrap().kind, ErrorKind::NotFound);
-    cluster.set_local(NodeId(2), Arc::new(Silent("itself".into())));
-    assert_eq!(asked(cluster.data_node(NodeId(2)).unwrap()).await, "itself");
+    cluster.set_local(NodeId(2), Arc::new(FakeDataNode("itself".into())));
+    assert_eq!(name_of(cluster.data_node(NodeId(2)).unwrap()).await, "itself");
 }
 
 #[tokio::test]
-async fn a_fixed_map_takes_proposals_by_compare_and_set() {
-    let cluster = Cluster::fixed(map(1));
+async fn fixed_map_applies_proposals_by_compare_and_set() {
+    let cluster = ClusterHandle::fixed(map(1));
     let mut proposed = map(1).shards[0].clone();
     proposed.in_sync = vec![NodeId(1)];
-    let taken = cluster.propose(NodeId(1), Epoch(3), &proposed, LIMIT).await.unwrap();
-    assert!(taken.accepted);
-    assert_eq!(cluster.map().shards[0], taken.config);
-    assert_eq!((taken.config.epoch, cluster.map().version), (Epoch(4), 2));
-    let lost = cluster.propose(NodeId(1), Epoch(3), &proposed, LIMIT).await.unwrap();
-    assert_eq!((lost.accepted, lost.config.epoch), (false, Epoch(4)));
+    let accepted = cluster.propose(NodeId(1), Epoch(3), &proposed, TIMEOUT).await.unwrap();
+    assert!(accepted.accepted);
+    assert_eq!(cluster.map().shards[0], accepted.config);
+    assert_eq!((accepted.config.epoch, cluster.map().version), (Epoch(4), 2));
+    let rejected = cluster.propose(NodeId(1), Epoch(3), &proposed, TIMEOUT).await.unwrap();
+    assert_eq!((rejected.accepted, rejected.config.epoch), (false, Epoch(4)));
     proposed.in_sync.clear();
-    assert!(!cluster.propose(NodeId(1), Epoch(4), &proposed, LIMIT).await.unwrap().accepted);
+    assert!(!cluster.propose(NodeId(1), Epoch(4), &proposed, TIMEOUT).await.unwrap().accepted);
     let address = NodeAddress { rpc: "b:1".into(), ..Default::default() };
-    assert_eq!(cluster.register(None, &address, LIMIT).await.unwrap().node_id, NodeId(2));
+    assert_eq!(cluster.register(None, &address, TIMEOUT).await.unwrap().node_id, NodeId(2));
 }
 
 #[tokio::test]
-async fn addresses_are_checked_at_once() {
-    for wrong in ["", "host", "host:", ":7301", "host:http"] {
-        let error = Cluster::connect(&[wrong.to_owned()]).err().unwrap();
-        assert_eq!(error.kind, ErrorKind::Invalid, "{wrong:?}");
+async fn connect_rejects_invalid_addresses() {
+    for invalid in ["", "host", "host:", ":7301", "host:http"] {
+        let error = ClusterHandle::connect(&[invalid.to_owned()]).err().unwrap();
+        assert_eq!(error.kind, ErrorKind::Invalid, "{invalid:?}");
     }
-    assert!(Cluster::connect(&[]).is_err());
-    assert!(Cluster::connect(&["127.0.0.1:7301".to_owned(), "[::1]:7301".to_owned()]).is_ok());
+    assert!(ClusterHandle::connect(&[]).is_err());
+    assert!(ClusterHandle::connect(&["127.0.0.1:7301".to_owned(), "[::1]:7301".to_owned()]).is_ok());
 }

@@ -3,13 +3,14 @@
 use bytes::Bytes;
 
 use super::{
-    END, HAS_EXEMPLARS, IS_DELTA, IS_KNOWN, IS_PLAIN, IS_SENT, LOGS, METADATA, OLD_VERSION, PARTS,
-    PLAIN_BYTES, Parts, SERIES, SERIES_BYTES, SPANS, VERSION,
+    END, HAS_EXEMPLARS, HAS_WIRE_LABELS, IDEMPOTENCY_KEYS, IS_DELTA, IS_PLAIN, IdempotencyKeys,
+    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PLAIN_SAMPLE_BYTES, PREVIOUS_VERSION, SERIES, SPANS,
+    VERSION,
 };
 use crate::codec::{CodecError, Reader};
 use crate::sample_codec::{decode_exemplars, decode_samples};
 use crate::span_codec::decode_spans_with;
-use crate::{Exemplar, Labels, MetricKind, MetricMetadata, Sample, SpanRecord, read_sent_labels, span_note};
+use crate::{Exemplar, Labels, MetricKind, MetricMetadata, Sample, SpanRecord, parse_wire_labels, span_note};
 
 /// A zero-copy view of an encoded batch. Samples and metadata are validated when it is read; labels, spans
 /// and log records are not.
@@ -27,7 +28,7 @@ pub struct BatchView<'a> {
     /// Encoded log chunks, not yet validated.
     pub logs: Vec<&'a [u8]>,
     /// The keys that deduplicate the batch's increments, if it has any.
-    pub parts: Option<Parts>,
+    pub idempotency_keys: Option<IdempotencyKeys>,
 }
 
 /// A series in a [`BatchView`]. The struct is kept small because a request has thousands of series and is
@@ -39,12 +40,12 @@ pub struct SeriesView<'a> {
     /// The labels, not yet validated.
     pub labels: LabelsView<'a>,
     plain: PlainSamples<'a>,
-    rare: Option<Box<Rare>>,
+    extras: Option<Box<SeriesExtras>>,
 }
 
 /// Fields that few series need, boxed to keep [`SeriesView`] small.
 #[derive(Debug, Default)]
-struct Rare {
+struct SeriesExtras {
     /// The samples, if any of them is a histogram or has a start timestamp.
     samples: Option<Vec<Sample>>,
     exemplars: Vec<Exemplar>,
@@ -57,9 +58,9 @@ pub enum LabelsView<'a> {
     /// In the format of [`Labels::encode`].
     Encoded(&'a [u8]),
     /// In the remote write 1.0 encoding.
-    Sent(&'a [u8]),
+    Wire(&'a [u8]),
     /// Omitted because they were sent before.
-    Known,
+    Omitted,
 }
 
 /// The samples of a [`SeriesView`].
@@ -68,20 +69,20 @@ pub enum SamplesView<'a> {
     /// Floats without a start timestamp, which is the common case.
     Plain(PlainSamples<'a>),
     /// Decoded samples of any kind.
-    Any(&'a [Sample]),
+    Decoded(&'a [Sample]),
 }
 
 /// A zero-copy view of float samples without start timestamps.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PlainSamples<'a>(&'a [[u8; PLAIN_BYTES]]);
+pub struct PlainSamples<'a>(&'a [[u8; PLAIN_SAMPLE_BYTES]]);
 
 impl<'a> PlainSamples<'a> {
     /// Iterates over `(timestamp_ms, value)` pairs.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i64, f64)> + use<'a> {
         self.0.iter().map(|bytes| {
-            let both = u128::from_le_bytes(*bytes);
-            (both as u64 as i64, f64::from_bits((both >> 64) as u64))
+            let bits = u128::from_le_bytes(*bytes);
+            (bits as u64 as i64, f64::from_bits((bits >> 64) as u64))
         })
     }
 }
@@ -93,7 +94,7 @@ impl<'a> SamplesView<'a> {
     pub fn len(&self) -> usize {
         match self {
             Self::Plain(plain) => plain.0.len(),
-            Self::Any(samples) => samples.len(),
+            Self::Decoded(samples) => samples.len(),
         }
     }
 
@@ -106,12 +107,12 @@ impl<'a> SamplesView<'a> {
 
     /// Iterates over the samples.
     pub fn iter(&self) -> impl Iterator<Item = Sample> + use<'a> {
-        let (plain, any) = match *self {
+        let (plain, decoded) = match *self {
             Self::Plain(plain) => (plain, &[][..]),
-            Self::Any(samples) => (PlainSamples::default(), samples),
+            Self::Decoded(samples) => (PlainSamples::default(), samples),
         };
         let floats = plain.iter().map(|(t_ms, value)| Sample::float(t_ms, value));
-        floats.chain(any.iter().cloned())
+        floats.chain(decoded.iter().cloned())
     }
 }
 
@@ -120,8 +121,8 @@ impl SeriesView<'_> {
     #[must_use]
     #[inline]
     pub fn samples(&self) -> SamplesView<'_> {
-        match self.rare.as_ref().and_then(|rare| rare.samples.as_deref()) {
-            Some(samples) => SamplesView::Any(samples),
+        match self.extras.as_ref().and_then(|extras| extras.samples.as_deref()) {
+            Some(samples) => SamplesView::Decoded(samples),
             None => SamplesView::Plain(self.plain),
         }
     }
@@ -129,20 +130,20 @@ impl SeriesView<'_> {
     /// Returns the samples if they are all plain, are not increments, and have no exemplars.
     #[must_use]
     #[inline]
-    pub fn only_plain(&self) -> Option<PlainSamples<'_>> {
-        self.rare.is_none().then_some(self.plain)
+    pub fn as_plain_samples(&self) -> Option<PlainSamples<'_>> {
+        self.extras.is_none().then_some(self.plain)
     }
 
     /// Returns the exemplars.
     #[must_use]
     pub fn exemplars(&self) -> &[Exemplar] {
-        self.rare.as_ref().map_or(&[], |rare| &rare.exemplars)
+        self.extras.as_ref().map_or(&[], |extras| &extras.exemplars)
     }
 
     /// Returns whether the samples are increments.
     #[must_use]
     pub fn is_delta(&self) -> bool {
-        self.rare.as_ref().is_some_and(|rare| rare.is_delta)
+        self.extras.as_ref().is_some_and(|extras| extras.is_delta)
     }
 
     /// Decodes the labels and verifies that they match the claimed fingerprint.
@@ -151,20 +152,20 @@ impl SeriesView<'_> {
     /// [`CodecError`] if the labels are omitted or malformed, or have a different fingerprint.
     pub fn decode_labels(&self) -> Result<Labels, CodecError> {
         let (labels, fingerprint) = match self.labels {
-            LabelsView::Encoded(bytes) => (Labels::decode_all(bytes)?, Labels::fingerprint_of_encoded(bytes)),
-            LabelsView::Sent(bytes) => {
+            LabelsView::Encoded(bytes) => (Labels::decode_all(bytes)?, Labels::fingerprint_encoded(bytes)),
+            LabelsView::Wire(bytes) => {
                 let mut pairs = Vec::new();
-                if read_sent_labels(bytes, &mut pairs) < bytes.len() {
-                    return Err(CodecError::Invalid("labels are not as senders write them"));
+                if parse_wire_labels(bytes, &mut pairs) < bytes.len() {
+                    return Err(CodecError::Invalid("malformed remote write labels"));
                 }
                 let labels = Labels::from_pairs(pairs);
                 let fingerprint = labels.fingerprint();
                 (labels, fingerprint)
             }
-            LabelsView::Known => return Err(CodecError::Invalid("a series has no labels")),
+            LabelsView::Omitted => return Err(CodecError::Invalid("series has no labels")),
         };
         if fingerprint != self.fingerprint {
-            return Err(CodecError::Invalid("a series has another fingerprint than its labels"));
+            return Err(CodecError::Invalid("series fingerprint does not match its labels"));
         }
         Ok(labels)
     }
@@ -177,10 +178,11 @@ impl<'a> BatchView<'a> {
     /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
     pub fn read(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
-        if !matches!(input.u8()?, VERSION | OLD_VERSION) {
-            return Err(CodecError::Invalid("unknown version of a batch"));
+        if !matches!(input.u8()?, VERSION | PREVIOUS_VERSION) {
+            return Err(CodecError::Invalid("unsupported batch version"));
         }
-        let mut view = Self { series: Vec::with_capacity(bytes.len() / SERIES_BYTES), ..Self::default() };
+        let mut view =
+            Self { series: Vec::with_capacity(bytes.len() / KNOWN_SERIES_BYTES), ..Self::default() };
         loop {
             match input.u8()? {
                 END if input.is_empty() => return Ok(view),
@@ -192,7 +194,9 @@ impl<'a> BatchView<'a> {
                     view.spans.push(section);
                 }
                 LOGS => view.logs.push(input.bytes()?),
-                PARTS if view.parts.is_none() => view.parts = Some(read_parts(input)?),
+                IDEMPOTENCY_KEYS if view.idempotency_keys.is_none() => {
+                    view.idempotency_keys = Some(read_idempotency_keys(input)?)
+                }
                 _ => return Err(CodecError::Invalid("unknown item in a batch")),
             }
         }
@@ -212,17 +216,17 @@ impl BatchView<'_> {
     /// input or shares it.
     pub(super) fn decode_spans_with(
         &self,
-        keep: &dyn Fn(&[u8]) -> Bytes,
+        make_bytes: &dyn Fn(&[u8]) -> Bytes,
     ) -> Result<Vec<SpanRecord>, CodecError> {
-        let mut all = Vec::new();
+        let mut all_spans = Vec::new();
         for section in &self.spans {
-            let mut spans = decode_spans_with(section, keep)?;
-            match all.is_empty() {
-                true => all = spans,
-                false => all.append(&mut spans),
+            let mut spans = decode_spans_with(section, make_bytes)?;
+            match all_spans.is_empty() {
+                true => all_spans = spans,
+                false => all_spans.append(&mut spans),
             }
         }
-        Ok(all)
+        Ok(all_spans)
     }
 }
 
@@ -230,18 +234,19 @@ impl BatchView<'_> {
 fn read_series<'a>(input: &mut Reader<'a>) -> Result<SeriesView<'a>, CodecError> {
     let flags = input.u8()?;
     let fingerprint = input.u128()?;
-    let labels = if flags & IS_KNOWN != 0 { LabelsView::Known } else { read_labels(flags, input)? };
-    let mut series = SeriesView { fingerprint, labels, plain: PlainSamples::default(), rare: None };
+    let labels = if flags & OMITS_LABELS != 0 { LabelsView::Omitted } else { read_labels(flags, input)? };
+    let mut series = SeriesView { fingerprint, labels, plain: PlainSamples::default(), extras: None };
     let mut samples = None;
     if flags & IS_PLAIN != 0 {
-        let count = input.count(PLAIN_BYTES)?;
-        series.plain = PlainSamples(input.raw(count * PLAIN_BYTES)?.as_chunks::<PLAIN_BYTES>().0);
+        let count = input.count(PLAIN_SAMPLE_BYTES)?;
+        series.plain =
+            PlainSamples(input.raw(count * PLAIN_SAMPLE_BYTES)?.as_chunks::<PLAIN_SAMPLE_BYTES>().0);
     } else {
         samples = Some(decode_samples(input)?);
     }
     if samples.is_some() || flags & (HAS_EXEMPLARS | IS_DELTA) != 0 {
         let exemplars = if flags & HAS_EXEMPLARS != 0 { decode_exemplars(input)? } else { Vec::new() };
-        series.rare = Some(Box::new(Rare { samples, exemplars, is_delta: flags & IS_DELTA != 0 }));
+        series.extras = Some(Box::new(SeriesExtras { samples, exemplars, is_delta: flags & IS_DELTA != 0 }));
     }
     Ok(series)
 }
@@ -249,14 +254,14 @@ fn read_series<'a>(input: &mut Reader<'a>) -> Result<SeriesView<'a>, CodecError>
 fn read_labels<'a>(flags: u8, input: &mut Reader<'a>) -> Result<LabelsView<'a>, CodecError> {
     let len = input.u32_le()?;
     let labels = input.raw(usize::try_from(len).map_err(|_| CodecError::Truncated)?)?;
-    Ok(if flags & IS_SENT != 0 { LabelsView::Sent(labels) } else { LabelsView::Encoded(labels) })
+    Ok(if flags & HAS_WIRE_LABELS != 0 { LabelsView::Wire(labels) } else { LabelsView::Encoded(labels) })
 }
 
-fn read_parts(input: &mut Reader<'_>) -> Result<Parts, CodecError> {
+fn read_idempotency_keys(input: &mut Reader<'_>) -> Result<IdempotencyKeys, CodecError> {
     let over_ms = input.u64()?;
     let count = input.count(8)?;
     let hashes = input.raw(count * 8)?.as_chunks::<8>().0.iter().map(|hash| u64::from_le_bytes(*hash));
-    Ok(Parts { hashes: hashes.collect(), over_ms })
+    Ok(IdempotencyKeys { hashes: hashes.collect(), interval_ms: over_ms })
 }
 
 fn read_metadata(input: &mut Reader<'_>) -> Result<(String, MetricMetadata), CodecError> {

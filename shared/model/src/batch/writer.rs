@@ -3,14 +3,14 @@
 use std::borrow::Borrow;
 
 use super::{
-    END, HAS_EXEMPLARS, HEAD_BYTES, IS_DELTA, IS_KNOWN, IS_PLAIN, IS_SENT, LOGS, METADATA, PARTS, Parts,
-    SERIES, SERIES_BYTES, SPANS, VERSION,
+    END, HAS_EXEMPLARS, HAS_WIRE_LABELS, IDEMPOTENCY_KEYS, IS_DELTA, IS_PLAIN, IdempotencyKeys,
+    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, SERIES, SERIES_HEADER_BYTES, SPANS, VERSION,
 };
 use crate::codec::Writer;
 use crate::sample_codec::{encode_exemplars, encode_samples};
 use crate::span_codec::SpansEncoder;
 use crate::{
-    Exemplar, Labels, MetricMetadata, ReceiptsWriter, Sample, SpanRecord, Value, encode_spans_with_note,
+    Exemplar, Labels, MetricMetadata, ReceiptWriter, Sample, SampleValue, SpanRecord, encode_spans_with_note,
 };
 
 /// The samples and exemplars of one series in a request.
@@ -49,7 +49,7 @@ impl BatchWriter {
         self.bytes.is_empty()
     }
 
-    fn item(&mut self, kind: u8) {
+    fn start_item(&mut self, kind: u8) {
         if self.bytes.is_empty() {
             self.bytes.push(VERSION);
         }
@@ -58,70 +58,72 @@ impl BatchWriter {
 
     /// Appends a series and returns the fingerprint of its labels. The labels must be sorted by name, with no
     /// duplicate names and no empty values.
-    pub fn series<'l>(
+    pub fn push_series<'l>(
         &mut self,
         labels: impl ExactSizeIterator<Item = (&'l str, &'l str)>,
         data: &SeriesData<'_>,
     ) -> u128 {
         let is_plain = data.samples.iter().all(is_plain);
-        self.head(data, is_plain, 0);
+        self.start_series(data, is_plain, 0);
         // Reserve space for the fingerprint and the length, which are known only after the labels are
         // written.
-        let head = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
+        let header_offset = self.bytes.len();
+        self.bytes.extend_from_slice(&[0; SERIES_HEADER_BYTES]);
         let start = self.bytes.len();
         Labels::encode_pairs(labels, &mut Writer::new(&mut self.bytes));
         let encoded = &self.bytes[start..];
-        let (fingerprint, len) = (Labels::fingerprint_of_encoded(encoded), encoded.len() as u32);
-        self.bytes[head..head + 16].copy_from_slice(&fingerprint.to_le_bytes());
-        self.bytes[head + 16..start].copy_from_slice(&len.to_le_bytes());
-        self.data(data, is_plain);
+        let (fingerprint, len) = (Labels::fingerprint_encoded(encoded), encoded.len() as u32);
+        self.bytes[header_offset..header_offset + 16].copy_from_slice(&fingerprint.to_le_bytes());
+        self.bytes[header_offset + 16..start].copy_from_slice(&len.to_le_bytes());
+        self.write_series_data(data, is_plain);
         fingerprint
     }
 
     /// Appends a series whose fingerprint is already known. `labels` is copied unchanged and must be in the
     /// remote write encoding that [`parse_wire_labels`] accepts.
-    pub fn sent_series(&mut self, fingerprint: u128, labels: &[u8], data: &SeriesData<'_>) {
+    pub fn push_wire_series(&mut self, fingerprint: u128, labels: &[u8], data: &SeriesData<'_>) {
         let is_plain = data.samples.iter().all(is_plain);
-        self.head(data, is_plain, IS_SENT);
+        self.start_series(data, is_plain, HAS_WIRE_LABELS);
         self.bytes.extend_from_slice(&fingerprint.to_le_bytes());
         self.bytes.extend_from_slice(&(labels.len() as u32).to_le_bytes());
         self.bytes.extend_from_slice(labels);
-        self.data(data, is_plain);
+        self.write_series_data(data, is_plain);
     }
 
     /// Appends a series without its labels, which the data node has received before.
     #[inline]
-    pub fn known_series(&mut self, fingerprint: u128, data: &SeriesData<'_>) {
-        if let SeriesData { samples: [Sample { t_ms, start_ms: 0, value: Value::Float(value) }], .. } = *data
+    pub fn push_known_series(&mut self, fingerprint: u128, data: &SeriesData<'_>) {
+        if let SeriesData {
+            samples: [Sample { t_ms, start_ms: 0, value: SampleValue::Float(value) }], ..
+        } = *data
             && data.exemplars.is_empty()
             && !data.delta
         {
-            self.known_sample(fingerprint, *t_ms, *value);
+            self.push_known_sample(fingerprint, *t_ms, *value);
             return;
         }
         let is_plain = data.samples.iter().all(is_plain);
-        self.head(data, is_plain, IS_KNOWN);
+        self.start_series(data, is_plain, OMITS_LABELS);
         self.bytes.extend_from_slice(&fingerprint.to_le_bytes());
-        self.data(data, is_plain);
+        self.write_series_data(data, is_plain);
     }
 
     /// Fast path for the common case: a known series with one plain sample, appended with a single copy.
     #[inline]
-    fn known_sample(&mut self, fingerprint: u128, t_ms: i64, value: f64) {
+    fn push_known_sample(&mut self, fingerprint: u128, t_ms: i64, value: f64) {
         if self.bytes.is_empty() {
             self.bytes.push(VERSION);
         }
-        let mut row = [0; SERIES_BYTES];
-        (row[0], row[1], row[18]) = (SERIES, IS_KNOWN | IS_PLAIN, 1);
+        let mut row = [0; KNOWN_SERIES_BYTES];
+        (row[0], row[1], row[18]) = (SERIES, OMITS_LABELS | IS_PLAIN, 1);
         row[2..18].copy_from_slice(&fingerprint.to_le_bytes());
         row[19..27].copy_from_slice(&t_ms.to_le_bytes());
         row[27..].copy_from_slice(&value.to_bits().to_le_bytes());
         self.bytes.extend_from_slice(&row);
     }
 
-    fn head(&mut self, data: &SeriesData<'_>, is_plain: bool, flags: u8) {
-        self.item(SERIES);
+    fn start_series(&mut self, data: &SeriesData<'_>, is_plain: bool, flags: u8) {
+        self.start_item(SERIES);
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         let flags = flags
             | flag(data.delta, IS_DELTA)
@@ -130,13 +132,13 @@ impl BatchWriter {
         self.bytes.push(flags);
     }
 
-    fn data(&mut self, data: &SeriesData<'_>, is_plain: bool) {
-        let SeriesData { samples, exemplars, .. } = *data;
+    fn write_series_data(&mut self, write_series_data: &SeriesData<'_>, is_plain: bool) {
+        let SeriesData { samples, exemplars, .. } = *write_series_data;
         let out = &mut Writer::new(&mut self.bytes);
         if is_plain {
             out.u64(samples.len() as u64);
             for sample in samples {
-                let Value::Float(value) = sample.value else { continue };
+                let SampleValue::Float(value) = sample.value else { continue };
                 out.raw(&sample.t_ms.to_le_bytes());
                 out.f64(value);
             }
@@ -149,53 +151,53 @@ impl BatchWriter {
     }
 
     /// Appends the metadata of a metric family.
-    pub fn metadata(&mut self, family: &str, metadata: &MetricMetadata) {
-        self.item(METADATA);
+    pub fn push_metadata(&mut self, family: &str, push_metadata: &MetricMetadata) {
+        self.start_item(METADATA);
         let out = &mut Writer::new(&mut self.bytes);
         out.str(family);
-        out.u8(metadata.kind as u8);
-        out.str(&metadata.unit);
-        out.str(&metadata.help);
+        out.u8(push_metadata.kind as u8);
+        out.str(&push_metadata.unit);
+        out.str(&push_metadata.help);
     }
 
     /// Appends spans.
-    pub fn spans<S: Borrow<SpanRecord>>(&mut self, spans: &[S]) {
-        self.item(SPANS);
-        let (encoder, out) = (SpansEncoder::new(spans), &mut Writer::new(&mut self.bytes));
+    pub fn push_spans<S: Borrow<SpanRecord>>(&mut self, push_spans: &[S]) {
+        self.start_item(SPANS);
+        let (encoder, out) = (SpansEncoder::new(push_spans), &mut Writer::new(&mut self.bytes));
         out.u64(encoder.encoded_len() as u64);
         encoder.write(out);
     }
 
     /// Appends span link receipts. They are encoded as the note of an empty span section, which older data
     /// nodes ignore.
-    pub fn receipts(&mut self, receipts: &ReceiptsWriter) {
-        self.item(SPANS);
-        Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], receipts.bytes()));
+    pub fn push_receipts(&mut self, push_receipts: &ReceiptWriter) {
+        self.start_item(SPANS);
+        Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], push_receipts.bytes()));
     }
 
     /// Appends an encoded log chunk.
-    pub fn logs(&mut self, chunk: &[u8]) {
-        self.item(LOGS);
+    pub fn push_log_chunk(&mut self, chunk: &[u8]) {
+        self.start_item(LOGS);
         Writer::new(&mut self.bytes).bytes(chunk);
     }
 
     /// Appends the keys that deduplicate the batch's increments.
-    pub fn parts(&mut self, parts: &Parts) {
-        self.item(PARTS);
+    pub fn push_idempotency_keys(&mut self, push_idempotency_keys: &IdempotencyKeys) {
+        self.start_item(IDEMPOTENCY_KEYS);
         let out = &mut Writer::new(&mut self.bytes);
-        out.u64(parts.over_ms);
-        out.u64(parts.hashes.len() as u64);
-        parts.hashes.iter().for_each(|hash| out.raw(&hash.to_le_bytes()));
+        out.u64(push_idempotency_keys.interval_ms);
+        out.u64(push_idempotency_keys.hashes.len() as u64);
+        push_idempotency_keys.hashes.iter().for_each(|hash| out.raw(&hash.to_le_bytes()));
     }
 
     /// Appends the end tag and returns the encoded batch.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
-        self.item(END);
+        self.start_item(END);
         self.bytes
     }
 }
 
 fn is_plain(sample: &Sample) -> bool {
-    sample.start_ms == 0 && matches!(sample.value, Value::Float(_))
+    sample.start_ms == 0 && matches!(sample.value, SampleValue::Float(_))
 }

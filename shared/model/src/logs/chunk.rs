@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::frame::{self, Frame};
+use super::frame::{self, EncodedFrame};
 use super::writer::{LogsWriter, VERSION};
 use super::{LogRow, LogRows};
 use crate::Labels;
@@ -44,16 +44,16 @@ impl LogsChunk {
     /// [`CodecError`] if the input is truncated, corrupt or of an unsupported version.
     pub fn read(encoded: Bytes) -> Result<Self, CodecError> {
         let input = &mut Reader::new(&encoded);
-        let head = read_head(input)?;
+        let header = read_header(input)?;
         for _ in 0..3 {
-            Frame::take(input)?;
+            EncodedFrame::read_verified(input)?;
         }
         if !input.is_empty() {
-            return Err(CodecError::Invalid("bytes after the end of a chunk"));
+            return Err(CodecError::Invalid("trailing bytes after log chunk"));
         }
-        let head = &mut Reader::new(&head);
-        let streams = read_streams(head)?;
-        let rows = read_rows(head, &streams)?.len();
+        let header = &mut Reader::new(&header);
+        let streams = read_streams(header)?;
+        let rows = read_row_keys(header, &streams)?.len();
         Ok(Self { encoded, streams, rows })
     }
 
@@ -80,22 +80,22 @@ impl LogsChunk {
     ///
     /// # Errors
     /// [`CodecError`] if the chunk is corrupt.
-    pub fn heads(&self) -> Result<Vec<(u32, i64)>, CodecError> {
-        let head = read_head(&mut Reader::new(&self.encoded))?;
-        let head = &mut Reader::new(&head);
-        skip_streams(head)?;
-        read_rows(head, &self.streams)
+    pub fn row_keys(&self) -> Result<Vec<(u32, i64)>, CodecError> {
+        let header = read_header(&mut Reader::new(&self.encoded))?;
+        let header = &mut Reader::new(&header);
+        skip_streams(header)?;
+        read_row_keys(header, &self.streams)
     }
 
     /// Decompresses all rows, including their lines and metadata.
     ///
     /// # Errors
     /// [`CodecError`] if the chunk is corrupt.
-    pub fn open(&self) -> Result<LogRows, CodecError> {
+    pub fn decompress(&self) -> Result<LogRows, CodecError> {
         let input = &mut Reader::new(&self.encoded);
         input.u8()?;
-        Frame::skip(input)?;
-        LogRows::read(self.heads()?, input)
+        EncodedFrame::skip(input)?;
+        LogRows::read(self.row_keys()?, input)
     }
 
     /// Re-encodes the chunk with only the rows for which `keep(stream, time_ns)` is true, or returns `None`
@@ -105,24 +105,25 @@ impl LogsChunk {
     /// # Errors
     /// [`CodecError`] if the chunk is corrupt.
     pub fn retain(&self, keep: &dyn Fn(u32, i64) -> bool) -> Result<Option<Vec<u8>>, CodecError> {
-        let kept = self.heads()?.iter().filter(|(stream, time_ns)| keep(*stream, *time_ns)).count();
-        if kept == 0 {
+        let retained_count =
+            self.row_keys()?.iter().filter(|(stream, time_ns)| keep(*stream, *time_ns)).count();
+        if retained_count == 0 {
             return Ok(None);
         }
-        if kept == self.rows {
+        if retained_count == self.rows {
             return Ok(Some(self.encoded.to_vec()));
         }
         let labels: Vec<Vec<(&str, &str)>> =
             self.streams.iter().map(|stream| stream.labels.iter().collect()).collect();
-        let (mut writer, mut is_left) = (LogsWriter::new(), vec![false; labels.len()]);
-        self.open()?.for_each(|stream, row: &LogRow<'_>| {
+        let (mut writer, mut is_retained) = (LogsWriter::new(), vec![false; labels.len()]);
+        self.decompress()?.for_each(|stream, row: &LogRow<'_>| {
             if keep(stream, row.time_ns) {
                 writer.push(&labels[stream as usize], row);
-                is_left[stream as usize] = true;
+                is_retained[stream as usize] = true;
             }
         });
         for ((stream, labels), _) in
-            self.streams.iter().zip(&labels).zip(is_left).filter(|(_, is_left)| *is_left)
+            self.streams.iter().zip(&labels).zip(is_retained).filter(|(_, is_retained)| *is_retained)
         {
             writer.set_hash(labels, stream.hash);
         }
@@ -130,9 +131,9 @@ impl LogsChunk {
     }
 }
 
-fn read_head(input: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
+fn read_header(input: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
     if input.u8()? != VERSION {
-        return Err(CodecError::Invalid("unknown version of a chunk of logs"));
+        return Err(CodecError::Invalid("unsupported log chunk version"));
     }
     frame::read(input)
 }
@@ -161,34 +162,38 @@ fn skip_streams(input: &mut Reader<'_>) -> Result<(), CodecError> {
 }
 
 /// Reads the stream index and timestamp of each row, which make up the rest of the header.
-fn read_rows(input: &mut Reader<'_>, streams: &[ChunkStream]) -> Result<Vec<(u32, i64)>, CodecError> {
+fn read_row_keys(input: &mut Reader<'_>, streams: &[ChunkStream]) -> Result<Vec<(u32, i64)>, CodecError> {
     let runs = input.count(2)?;
-    let mut runs_at = input.clone();
+    let mut runs_input = input.clone();
     let mut rows = 0usize;
     for _ in 0..runs {
         let stream = input.u64()?;
         if stream >= streams.len() as u64 {
-            return Err(CodecError::Invalid("row of an unknown stream"));
+            return Err(CodecError::Invalid("log row refers to an unknown stream"));
         }
         rows = usize::try_from(input.u64()?)
             .ok()
-            .and_then(|more| rows.checked_add(more))
+            .and_then(|run_len| rows.checked_add(run_len))
             .ok_or(CodecError::Truncated)?;
     }
     let unit =
-        1000i64.checked_pow(u32::from(input.u8()?)).ok_or(CodecError::Invalid("unknown unit of time"))?;
+        1000i64.checked_pow(u32::from(input.u8()?)).ok_or(CodecError::Invalid("unknown timestamp unit"))?;
     // Each timestamp uses at least one byte, so this check keeps a corrupt count from causing a large
     // allocation.
     if rows > input.rest().len() {
         return Err(CodecError::Truncated);
     }
-    let (mut heads, mut time) = (Vec::with_capacity(rows), 0i64);
+    let (mut row_keys, mut time) = (Vec::with_capacity(rows), 0i64);
     for _ in 0..runs {
-        let (stream, rows) = (runs_at.u32()?, runs_at.u64()? as usize);
-        input.i64s(rows, |difference| {
-            time = time.wrapping_add(difference);
-            heads.push((stream, time.wrapping_mul(unit)));
+        let (stream, rows) = (runs_input.u32()?, runs_input.u64()? as usize);
+        input.i64s(rows, |delta| {
+            time = time.wrapping_add(delta);
+            row_keys.push((stream, time.wrapping_mul(unit)));
         })?;
     }
-    if input.is_empty() { Ok(heads) } else { Err(CodecError::Invalid("bytes after the times of a chunk")) }
+    if input.is_empty() {
+        Ok(row_keys)
+    } else {
+        Err(CodecError::Invalid("trailing bytes after log chunk timestamps"))
+    }
 }

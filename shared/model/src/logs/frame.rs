@@ -15,24 +15,24 @@ use crate::codec::{CodecError, Reader, Writer};
 /// Maximum uncompressed size of a frame. A frame that declares more is rejected.
 pub const MAX_BYTES: usize = 256 << 20;
 /// Shorter content would grow if it were compressed.
-const MIN_PACKED: usize = 32;
+const MIN_COMPRESS_BYTES: usize = 32;
 
 thread_local! {
     /// Cached per thread, because creating a zstd context costs more than processing a small frame.
-    static DEFLATER: RefCell<Option<(i32, zstd::bulk::Compressor<'static>)>> = const { RefCell::new(None) };
-    static CUTTER: RefCell<Option<(i32, Encoder<'static>)>> = const { RefCell::new(None) };
-    static INFLATER: RefCell<Option<zstd::bulk::Decompressor<'static>>> = const { RefCell::new(None) };
+    static COMPRESSOR: RefCell<Option<(i32, zstd::bulk::Compressor<'static>)>> = const { RefCell::new(None) };
+    static STREAM_ENCODER: RefCell<Option<(i32, Encoder<'static>)>> = const { RefCell::new(None) };
+    static DECOMPRESSOR: RefCell<Option<zstd::bulk::Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
-fn deflate(level: i32, content: &[u8]) -> io::Result<Vec<u8>> {
-    DEFLATER.with_borrow_mut(|deflater| {
-        let (current, compressor) = match deflater {
-            Some(deflater) => deflater,
-            None => deflater.insert((level, zstd::bulk::Compressor::new(level)?)),
+fn compress(level: i32, content: &[u8]) -> io::Result<Vec<u8>> {
+    COMPRESSOR.with_borrow_mut(|cached| {
+        let (current_level, compressor) = match cached {
+            Some(cached) => cached,
+            None => cached.insert((level, zstd::bulk::Compressor::new(level)?)),
         };
-        if *current != level {
+        if *current_level != level {
             compressor.set_compression_level(level)?;
-            *current = level;
+            *current_level = level;
         }
         compressor.compress(content)
     })
@@ -40,31 +40,35 @@ fn deflate(level: i32, content: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Like [`compress`], but starts a new zstd block at each boundary, so that each section gets its own entropy
 /// tables.
-fn deflate_cut(level: i32, content: &[u8], cuts: &[usize]) -> io::Result<Vec<u8>> {
-    CUTTER.with_borrow_mut(|cutter| {
-        let encoder = match cutter {
-            Some((current, encoder)) if *current == level => encoder,
-            _ => &mut cutter.insert((level, Encoder::new(level)?)).1,
+fn compress_sections(level: i32, content: &[u8], boundaries: &[usize]) -> io::Result<Vec<u8>> {
+    STREAM_ENCODER.with_borrow_mut(|cached| {
+        let encoder = match cached {
+            Some((current_level, encoder)) if *current_level == level => encoder,
+            _ => &mut cached.insert((level, Encoder::new(level)?)).1,
         };
         encoder.reinit()?;
         encoder.set_pledged_src_size(Some(content.len() as u64))?;
         // Each boundary adds a zstd block header.
-        let room = zstd::zstd_safe::compress_bound(content.len()) + cuts.len() * 16 + 64;
-        let mut packed = Vec::with_capacity(room);
-        let mut out = OutBuffer::around(&mut packed);
+        let capacity = zstd::zstd_safe::compress_bound(content.len()) + boundaries.len() * 16 + 64;
+        let mut compressed = Vec::with_capacity(capacity);
+        let mut out = OutBuffer::around(&mut compressed);
         let mut from = 0;
-        for to in cuts.iter().copied().chain([content.len()]) {
+        for to in boundaries.iter().copied().chain([content.len()]) {
             let mut input = InBuffer::around(content.get(from..to).unwrap_or_default());
             while input.pos() < input.src.len() {
                 encoder.run(&mut input, &mut out)?;
             }
-            let left = if to < content.len() { encoder.flush(&mut out)? } else { 0 };
-            if left > 0 {
+            let unflushed = if to < content.len() { encoder.flush(&mut out)? } else { 0 };
+            if unflushed > 0 {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
             from = to;
         }
-        if encoder.finish(&mut out, true)? > 0 { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(packed) }
+        if encoder.finish(&mut out, true)? > 0 {
+            Err(io::ErrorKind::OutOfMemory.into())
+        } else {
+            Ok(compressed)
+        }
     })
 }
 
@@ -73,13 +77,13 @@ fn deflate_cut(level: i32, content: &[u8], cuts: &[usize]) -> io::Result<Vec<u8>
 ///
 /// # Errors
 /// If the data is corrupt or decompresses to more than `len` bytes.
-pub fn inflate(packed: &[u8], len: usize) -> io::Result<Vec<u8>> {
-    INFLATER.with_borrow_mut(|inflater| {
-        let inflater = match inflater {
-            Some(inflater) => inflater,
-            None => inflater.insert(zstd::bulk::Decompressor::new()?),
+pub fn decompress_zstd(compressed: &[u8], len: usize) -> io::Result<Vec<u8>> {
+    DECOMPRESSOR.with_borrow_mut(|decompressor| {
+        let decompressor = match decompressor {
+            Some(decompressor) => decompressor,
+            None => decompressor.insert(zstd::bulk::Decompressor::new()?),
         };
-        inflater.decompress(packed, len)
+        decompressor.decompress(compressed, len)
     })
 }
 
@@ -89,28 +93,29 @@ fn checksum(len: usize, bytes: &[u8]) -> u32 {
 
 /// Appends a frame. The content is compressed with zstd at `level` if that makes it smaller.
 pub fn write(level: i32, content: &[u8], out: &mut Vec<u8>) {
-    write_cut(level, content, &[], out);
+    write_sections(level, content, &[], out);
 }
 
 /// Like [`write`], for content that consists of sections with different kinds of data. `boundaries` lists the
 /// offsets between the sections in ascending order. Each section is compressed as a separate zstd block.
-pub fn write_cut(level: i32, content: &[u8], cuts: &[usize], out: &mut Vec<u8>) {
+pub fn write_sections(level: i32, content: &[u8], boundaries: &[usize], out: &mut Vec<u8>) {
     // If the compressor runs out of memory, the content is stored uncompressed.
-    let packed = match content.len() {
-        ..MIN_PACKED => None,
-        _ if cuts.is_empty() => deflate(level, content).ok(),
-        _ => deflate_cut(level, content, cuts).ok(),
+    let compressed = match content.len() {
+        ..MIN_COMPRESS_BYTES => None,
+        _ if boundaries.is_empty() => compress(level, content).ok(),
+        _ => compress_sections(level, content, boundaries).ok(),
     };
-    let bytes = packed.as_deref().filter(|packed| packed.len() < content.len()).unwrap_or(content);
-    put(content.len(), bytes, out);
+    let bytes =
+        compressed.as_deref().filter(|compressed| compressed.len() < content.len()).unwrap_or(content);
+    write_frame(content.len(), bytes, out);
 }
 
 /// Appends an uncompressed frame. Use it for small content, which takes longer to decompress than to read.
-pub fn write_plain(content: &[u8], out: &mut Vec<u8>) {
-    put(content.len(), content, out);
+pub fn write_uncompressed(content: &[u8], out: &mut Vec<u8>) {
+    write_frame(content.len(), content, out);
 }
 
-fn put(len: usize, bytes: &[u8], out: &mut Vec<u8>) {
+fn write_frame(len: usize, bytes: &[u8], out: &mut Vec<u8>) {
     let writer = &mut Writer::new(out);
     writer.u64(len as u64);
     writer.u64(bytes.len() as u64);
@@ -120,45 +125,45 @@ fn put(len: usize, bytes: &[u8], out: &mut Vec<u8>) {
 
 /// A frame whose checksum has been verified but whose content has not been decompressed.
 #[derive(Clone, Copy, Debug)]
-pub struct Frame<'a> {
+pub struct EncodedFrame<'a> {
     len: usize,
     bytes: &'a [u8],
 }
 
-impl<'a> Frame<'a> {
+impl<'a> EncodedFrame<'a> {
     /// Skips a frame without verifying its checksum.
     ///
     /// # Errors
     /// [`CodecError`] if the frame is truncated or declares an invalid size.
     pub fn skip(input: &mut Reader<'a>) -> Result<(), CodecError> {
-        Self::parts(input).map(drop)
+        Self::read_unverified(input).map(drop)
     }
 
     /// Reads a frame and verifies its checksum.
     ///
     /// # Errors
     /// [`CodecError`] if the frame is truncated or corrupt.
-    pub fn take(input: &mut Reader<'a>) -> Result<Self, CodecError> {
-        let (frame, expected) = Self::parts(input)?;
-        if checksum(frame.len, frame.bytes) != expected {
-            return Err(CodecError::Invalid("a frame is damaged"));
+    pub fn read_verified(input: &mut Reader<'a>) -> Result<Self, CodecError> {
+        let (frame, expected_checksum) = Self::read_unverified(input)?;
+        if checksum(frame.len, frame.bytes) != expected_checksum {
+            return Err(CodecError::Invalid("corrupt frame: checksum mismatch"));
         }
         Ok(frame)
     }
 
-    fn parts(input: &mut Reader<'a>) -> Result<(Self, u32), CodecError> {
+    fn read_unverified(input: &mut Reader<'a>) -> Result<(Self, u32), CodecError> {
         let len = input.u64()?;
-        let packed = usize::try_from(input.u64()?).map_err(|_| CodecError::Truncated)?;
-        let expected = input.u32_le()?;
-        let bytes = input.raw(packed)?;
-        let len = usize::try_from(len).ok().filter(|len| *len <= MAX_BYTES && *len >= packed);
-        let len = len.ok_or(CodecError::Invalid("a frame claims an impossible size"))?;
-        Ok((Self { len, bytes }, expected))
+        let stored_len = usize::try_from(input.u64()?).map_err(|_| CodecError::Truncated)?;
+        let expected_checksum = input.u32_le()?;
+        let bytes = input.raw(stored_len)?;
+        let len = usize::try_from(len).ok().filter(|len| *len <= MAX_BYTES && *len >= stored_len);
+        let len = len.ok_or(CodecError::Invalid("frame declares an invalid size"))?;
+        Ok((Self { len, bytes }, expected_checksum))
     }
 
     /// Returns the uncompressed size in bytes.
     #[must_use]
-    pub fn size(&self) -> usize {
+    pub fn uncompressed_len(&self) -> usize {
         self.len
     }
 
@@ -166,20 +171,20 @@ impl<'a> Frame<'a> {
     ///
     /// # Errors
     /// [`CodecError`] if decompression fails.
-    pub fn inflate(&self) -> Result<Vec<u8>, CodecError> {
+    pub fn decompress(&self) -> Result<Vec<u8>, CodecError> {
         if self.bytes.len() == self.len {
             return Ok(self.bytes.to_vec());
         }
-        let content = inflate(self.bytes, self.len).ok().filter(|content| content.len() == self.len);
-        content.ok_or(CodecError::Invalid("a frame cannot be decompressed"))
+        let content = decompress_zstd(self.bytes, self.len).ok().filter(|content| content.len() == self.len);
+        content.ok_or(CodecError::Invalid("cannot decompress frame"))
     }
 
     /// Returns the uncompressed content as a string.
     ///
     /// # Errors
     /// Same as [`EncodedFrame::decompress`], or if the content is not valid UTF-8.
-    pub fn inflate_text(&self) -> Result<String, CodecError> {
-        String::from_utf8(self.inflate()?).map_err(|_| CodecError::Invalid("text is not UTF-8"))
+    pub fn decompress_string(&self) -> Result<String, CodecError> {
+        String::from_utf8(self.decompress()?).map_err(|_| CodecError::Invalid("string is not valid UTF-8"))
     }
 }
 
@@ -188,5 +193,5 @@ impl<'a> Frame<'a> {
 /// # Errors
 /// Same as [`EncodedFrame::read_verified`] and [`EncodedFrame::decompress`].
 pub fn read(input: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
-    Frame::take(input)?.inflate()
+    EncodedFrame::read_verified(input)?.decompress()
 }

@@ -1,13 +1,13 @@
 //! The decompressed rows of a log chunk.
 
 use super::LogRow;
-use super::frame::{self, Frame};
+use super::frame::{self, EncodedFrame};
 use crate::codec::{CodecError, Reader};
 
 /// The decompressed rows of a chunk, in arrival order.
 #[derive(Debug)]
 pub struct LogRows {
-    heads: Vec<(u32, i64)>,
+    row_keys: Vec<(u32, i64)>,
     lines: String,
     /// End offset of each line in `lines`.
     line_ends: Vec<usize>,
@@ -15,49 +15,51 @@ pub struct LogRows {
     shapes: Vec<Vec<String>>,
     /// For each row, the index of its shape and the index of its first entry in `value_ranges`.
     row_values: Vec<(usize, usize)>,
-    value_places: Vec<(usize, usize)>,
+    value_ranges: Vec<(usize, usize)>,
     values: String,
 }
 
 impl LogRows {
     /// Reads the three frames that follow the header frame.
-    pub(super) fn read(heads: Vec<(u32, i64)>, input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let places = frame::read(input)?;
-        let values = Frame::take(input)?.inflate_text()?;
-        let lines = Frame::take(input)?.inflate_text()?;
-        let places = &mut Reader::new(&places);
-        let shapes = read_shapes(places)?;
-        let line_ends = read_ends(&mut Reader::new(places.bytes()?), heads.len(), &lines)?;
-        let row_shapes = &mut Reader::new(places.bytes()?);
-        let lens = &mut Reader::new(places.bytes()?);
+    pub(super) fn read(row_keys: Vec<(u32, i64)>, input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let layout = frame::read(input)?;
+        let values = EncodedFrame::read_verified(input)?.decompress_string()?;
+        let lines = EncodedFrame::read_verified(input)?.decompress_string()?;
+        let layout = &mut Reader::new(&layout);
+        let shapes = read_shapes(layout)?;
+        let line_ends = read_end_offsets(&mut Reader::new(layout.bytes()?), row_keys.len(), &lines)?;
+        let row_shapes = &mut Reader::new(layout.bytes()?);
+        let lens = &mut Reader::new(layout.bytes()?);
         let mut rows = Self {
-            heads,
+            row_keys,
             lines,
             line_ends,
             shapes,
             row_values: Vec::new(),
-            value_places: Vec::with_capacity(lens.rest().len()),
+            value_ranges: Vec::with_capacity(lens.rest().len()),
             values,
         };
         rows.read_values(row_shapes, lens)?;
-        if places.is_empty() && row_shapes.is_empty() && lens.is_empty() {
+        if layout.is_empty() && row_shapes.is_empty() && lens.is_empty() {
             Ok(rows)
         } else {
-            Err(CodecError::Invalid("bytes after the places of a chunk"))
+            Err(CodecError::Invalid("trailing bytes after log chunk layout"))
         }
     }
 
     fn read_values(&mut self, row_shapes: &mut Reader<'_>, lens: &mut Reader<'_>) -> Result<(), CodecError> {
-        self.row_values.reserve_exact(self.heads.len());
+        self.row_values.reserve_exact(self.row_keys.len());
         // For each shape and name, the byte range of the most recent value.
-        let mut last: Vec<Vec<Option<(usize, usize)>>> =
+        let mut last_ranges: Vec<Vec<Option<(usize, usize)>>> =
             self.shapes.iter().map(|shape| vec![None; shape.len()]).collect();
         let mut end = 0usize;
-        for _ in 0..self.heads.len() {
+        for _ in 0..self.row_keys.len() {
             let shape = row_shapes.u64()? as usize;
-            let last = last.get_mut(shape).ok_or(CodecError::Invalid("row of an unknown shape"))?;
-            self.row_values.push((shape, self.value_places.len()));
-            for last in last {
+            let last_ranges = last_ranges
+                .get_mut(shape)
+                .ok_or(CodecError::Invalid("log row refers to an unknown metadata shape"))?;
+            self.row_values.push((shape, self.value_ranges.len()));
+            for last_range in last_ranges {
                 let len = lens.u64()?;
                 if len > 0 {
                     let start = end;
@@ -65,24 +67,30 @@ impl LogRows {
                     if !self.values.is_char_boundary(end) {
                         return Err(CodecError::Truncated);
                     }
-                    *last = Some((start, end));
+                    *last_range = Some((start, end));
                 }
-                self.value_places.push(last.ok_or(CodecError::Invalid("nothing to repeat"))?);
+                self.value_ranges.push(
+                    last_range.ok_or(CodecError::Invalid("repeated metadata value has no previous value"))?,
+                );
             }
         }
-        if end == self.values.len() { Ok(()) } else { Err(CodecError::Invalid("text of no row")) }
+        if end == self.values.len() {
+            Ok(())
+        } else {
+            Err(CodecError::Invalid("trailing bytes after log metadata values"))
+        }
     }
 
     /// Returns the number of rows.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.heads.len()
+        self.row_keys.len()
     }
 
     /// Returns whether there are no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.row_keys.is_empty()
     }
 
     /// Returns the total size of all lines in bytes.
@@ -93,8 +101,8 @@ impl LogRows {
 
     /// Returns the stream index and timestamp of each row.
     #[must_use]
-    pub fn heads(&self) -> &[(u32, i64)] {
-        &self.heads
+    pub fn row_keys(&self) -> &[(u32, i64)] {
+        &self.row_keys
     }
 
     /// Returns the stream index and the row at `index`. `pairs` is cleared and used as the buffer for the
@@ -105,27 +113,27 @@ impl LogRows {
     #[must_use]
     pub fn row<'p, 'a: 'p>(
         &'a self,
-        at: usize,
-        has: impl Fn(&str) -> bool,
+        index: usize,
+        include: impl Fn(&str) -> bool,
         pairs: &'p mut Vec<(&'a str, &'a str)>,
     ) -> (u32, LogRow<'p>) {
-        let (stream, time_ns) = self.heads[at];
-        let start = if at == 0 { 0 } else { self.line_ends[at - 1] };
-        let (shape, first) = self.row_values[at];
+        let (stream, time_ns) = self.row_keys[index];
+        let start = if index == 0 { 0 } else { self.line_ends[index - 1] };
+        let (shape, first_value) = self.row_values[index];
         let names = &self.shapes[shape];
-        let places = &self.value_places[first..first + names.len()];
+        let ranges = &self.value_ranges[first_value..first_value + names.len()];
         pairs.clear();
-        let named = names.iter().zip(places).filter(|(name, _)| has(name));
-        pairs.extend(named.map(|(name, (from, to))| (name.as_str(), &self.values[*from..*to])));
-        (stream, LogRow { time_ns, line: &self.lines[start..self.line_ends[at]], metadata: pairs })
+        let entries = names.iter().zip(ranges).filter(|(name, _)| include(name));
+        pairs.extend(entries.map(|(name, (from, to))| (name.as_str(), &self.values[*from..*to])));
+        (stream, LogRow { time_ns, line: &self.lines[start..self.line_ends[index]], metadata: pairs })
     }
 
     /// Calls `visit` with each row and its stream index, without allocating per row.
-    pub fn for_each(&self, mut take: impl FnMut(u32, &LogRow<'_>)) {
+    pub fn for_each(&self, mut visit: impl FnMut(u32, &LogRow<'_>)) {
         let mut pairs = Vec::new();
-        for at in 0..self.len() {
-            let (stream, row) = self.row(at, |_| true, &mut pairs);
-            take(stream, &row);
+        for index in 0..self.len() {
+            let (stream, row) = self.row(index, |_| true, &mut pairs);
+            visit(stream, &row);
         }
     }
 }
@@ -142,7 +150,7 @@ fn read_shapes(input: &mut Reader<'_>) -> Result<Vec<Vec<String>>, CodecError> {
 }
 
 /// Reads the lengths of `count` consecutive strings in `text` and returns their end offsets.
-fn read_ends(lens: &mut Reader<'_>, count: usize, text: &str) -> Result<Vec<usize>, CodecError> {
+fn read_end_offsets(lens: &mut Reader<'_>, count: usize, text: &str) -> Result<Vec<usize>, CodecError> {
     if count > lens.rest().len() {
         return Err(CodecError::Truncated);
     }
@@ -154,5 +162,9 @@ fn read_ends(lens: &mut Reader<'_>, count: usize, text: &str) -> Result<Vec<usiz
         }
         ends.push(end);
     }
-    if end == text.len() && lens.is_empty() { Ok(ends) } else { Err(CodecError::Invalid("text of no row")) }
+    if end == text.len() && lens.is_empty() {
+        Ok(ends)
+    } else {
+        Err(CodecError::Invalid("line lengths do not match the log chunk's lines"))
+    }
 }

@@ -24,7 +24,7 @@ use crate::codec::Writer;
 
 pub(super) const VERSION: u8 = 1;
 /// A low level, to keep the ingester's CPU use down.
-const LEVEL: i32 = 1;
+const ZSTD_LEVEL: i32 = 1;
 
 /// Encodes the log records of one tenant for one shard as a chunk.
 ///
@@ -32,17 +32,17 @@ const LEVEL: i32 = 1;
 /// back.
 #[derive(Default)]
 pub struct LogsWriter {
-    streams: Vec<Stream>,
+    streams: Vec<StreamState>,
     /// Total size of the streams' encoded labels.
     label_bytes: usize,
     /// Index in `streams` by encoded labels.
-    numbers: HashMap<Vec<u8>, u32, foldhash::fast::RandomState>,
+    stream_indexes: HashMap<Vec<u8>, u32, foldhash::fast::RandomState>,
     /// Hashes of the records added with [`Self::push_distinct`].
     seen: HashSet<u128, foldhash::fast::RandomState>,
     /// Runs of consecutive rows of one stream, as `(stream index, row count)`.
     runs: Vec<(u32, u64)>,
     times: Vec<i64>,
-    shapes: Shapes,
+    shapes: ShapeInterner,
     line_lens: Vec<u8>,
     row_shapes: Vec<u8>,
     value_lens: Vec<u8>,
@@ -52,7 +52,7 @@ pub struct LogsWriter {
 }
 
 /// Running summary of one stream's rows.
-struct Stream {
+struct StreamState {
     labels: Vec<u8>,
     labels_hash: u64,
     rows: u64,
@@ -72,35 +72,35 @@ impl LogsWriter {
     /// Appends a record to the stream with these labels, which must be sorted by name and have no empty
     /// values.
     pub fn push(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
-        let (number, hash) = self.hash_record(stream, row);
-        self.append(number, hash, row);
+        let (stream_index, hash) = self.hash_record(stream, row);
+        self.append(stream_index, hash, row);
     }
 
     /// Like [`Self::push`], but skips the record if this method already added one with the same stream,
     /// timestamp, line and metadata.
     pub fn push_distinct(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
-        let (number, hash) = self.hash_record(stream, row);
+        let (stream_index, hash) = self.hash_record(stream, row);
         if self.seen.insert(hash) {
-            self.append(number, hash, row);
+            self.append(stream_index, hash, row);
         }
     }
 
     /// Returns the index of the record's stream and the record's hash.
     fn hash_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> (u32, u128) {
-        let number = self.stream(stream);
-        (number, row_hash(self.streams[number as usize].labels_hash, row, &mut self.scratch))
+        let stream_index = self.intern_stream(stream);
+        (stream_index, row_hash(self.streams[stream_index as usize].labels_hash, row, &mut self.scratch))
     }
 
-    fn append(&mut self, number: u32, hash: u128, row: &LogRow<'_>) {
-        let of = &mut self.streams[number as usize];
-        of.rows += 1;
-        of.bytes += row.bytes();
-        (of.min_ns, of.max_ns) = (of.min_ns.min(row.time_ns), of.max_ns.max(row.time_ns));
+    fn append(&mut self, stream_index: u32, hash: u128, row: &LogRow<'_>) {
+        let stream = &mut self.streams[stream_index as usize];
+        stream.rows += 1;
+        stream.bytes += row.bytes();
+        (stream.min_ns, stream.max_ns) = (stream.min_ns.min(row.time_ns), stream.max_ns.max(row.time_ns));
         // Summing the row hashes makes the stream hash independent of row order.
-        of.hash = of.hash.wrapping_add(hash as u64);
+        stream.hash = stream.hash.wrapping_add(hash as u64);
         match self.runs.last_mut() {
-            Some((last, rows)) if *last == number => *rows += 1,
-            _ => self.runs.push((number, 1)),
+            Some((last, rows)) if *last == stream_index => *rows += 1,
+            _ => self.runs.push((stream_index, 1)),
         }
         self.times.push(row.time_ns);
         Writer::new(&mut self.line_lens).u64(row.line.len() as u64);
@@ -108,7 +108,7 @@ impl LogsWriter {
         self.push_metadata(row.metadata);
     }
 
-    fn stream(&mut self, pairs: &[(&str, &str)]) -> u32 {
+    fn intern_stream(&mut self, pairs: &[(&str, &str)]) -> u32 {
         self.scratch.clear();
         Labels::encode_pairs(pairs.iter().copied(), &mut Writer::new(&mut self.scratch));
         // Consecutive rows usually belong to the same stream.
@@ -117,13 +117,13 @@ impl LogsWriter {
         {
             return *last;
         }
-        if let Some(number) = self.numbers.get(&self.scratch) {
-            return *number;
+        if let Some(stream_index) = self.stream_indexes.get(&self.scratch) {
+            return *stream_index;
         }
-        let number = self.streams.len() as u32;
+        let stream_index = self.streams.len() as u32;
         self.label_bytes += self.scratch.len();
-        self.numbers.insert(self.scratch.clone(), number);
-        self.streams.push(Stream {
+        self.stream_indexes.insert(self.scratch.clone(), stream_index);
+        self.streams.push(StreamState {
             labels: self.scratch.clone(),
             labels_hash: xxh3_64(&self.scratch),
             rows: 0,
@@ -132,14 +132,14 @@ impl LogsWriter {
             max_ns: i64::MIN,
             hash: 0,
         });
-        number
+        stream_index
     }
 
     fn push_metadata(&mut self, metadata: &[(&str, &str)]) {
-        let shape = self.shapes.number(metadata);
+        let shape = self.shapes.intern(metadata);
         Writer::new(&mut self.row_shapes).u64(shape as u64);
         let lens = &mut Writer::new(&mut self.value_lens);
-        for ((_, value), last) in metadata.iter().zip(&mut self.shapes.shapes[shape].last) {
+        for ((_, value), last) in metadata.iter().zip(&mut self.shapes.shapes[shape].last_ranges) {
             let value = value.as_bytes();
             if last.as_ref().is_some_and(|(from, to)| self.values[*from..*to] == *value) {
                 lens.u64(0);
@@ -153,8 +153,8 @@ impl LogsWriter {
 
     /// Overrides a stream's hash, to preserve it when a chunk is re-encoded.
     pub(super) fn set_hash(&mut self, stream: &[(&str, &str)], hash: u64) {
-        let number = self.stream(stream);
-        self.streams[number as usize].hash = hash;
+        let stream_index = self.intern_stream(stream);
+        self.streams[stream_index as usize].hash = hash;
     }
 
     /// Mixes `salt` into the hash of every stream, so that a shard treats equal records as a retry only if
@@ -192,50 +192,50 @@ impl LogsWriter {
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.lines.len() / 4 + 256);
         out.push(VERSION);
-        frame::write(LEVEL, &self.head(), &mut out);
-        let mut places = Vec::with_capacity(self.line_lens.len() * 2 + self.value_lens.len() + 256);
-        let to = &mut Writer::new(&mut places);
-        self.shapes.write(to);
-        to.bytes(&self.line_lens);
-        to.bytes(&self.row_shapes);
-        to.bytes(&self.value_lens);
-        frame::write(LEVEL, &places, &mut out);
-        frame::write(LEVEL, &self.values, &mut out);
-        frame::write(LEVEL, &self.lines, &mut out);
+        frame::write(ZSTD_LEVEL, &self.encode_header(), &mut out);
+        let mut layout = Vec::with_capacity(self.line_lens.len() * 2 + self.value_lens.len() + 256);
+        let writer = &mut Writer::new(&mut layout);
+        self.shapes.write(writer);
+        writer.bytes(&self.line_lens);
+        writer.bytes(&self.row_shapes);
+        writer.bytes(&self.value_lens);
+        frame::write(ZSTD_LEVEL, &layout, &mut out);
+        frame::write(ZSTD_LEVEL, &self.values, &mut out);
+        frame::write(ZSTD_LEVEL, &self.lines, &mut out);
         out
     }
 
-    fn head(&self) -> Vec<u8> {
-        let mut head = Vec::with_capacity(self.times.len() * 5 + self.streams.len() * 128 + 16);
-        let to = &mut Writer::new(&mut head);
-        to.u64(self.streams.len() as u64);
+    fn encode_header(&self) -> Vec<u8> {
+        let mut header = Vec::with_capacity(self.times.len() * 5 + self.streams.len() * 128 + 16);
+        let writer = &mut Writer::new(&mut header);
+        writer.u64(self.streams.len() as u64);
         for stream in &self.streams {
-            to.raw(&stream.labels);
-            to.u64(stream.rows);
-            to.u64(stream.bytes);
-            to.i64(stream.min_ns);
-            to.u64(stream.max_ns.wrapping_sub(stream.min_ns) as u64);
-            to.raw(&stream.hash.to_le_bytes());
+            writer.raw(&stream.labels);
+            writer.u64(stream.rows);
+            writer.u64(stream.bytes);
+            writer.i64(stream.min_ns);
+            writer.u64(stream.max_ns.wrapping_sub(stream.min_ns) as u64);
+            writer.raw(&stream.hash.to_le_bytes());
         }
-        to.u64(self.runs.len() as u64);
+        writer.u64(self.runs.len() as u64);
         for (stream, rows) in &self.runs {
-            to.u64(u64::from(*stream));
-            to.u64(*rows);
+            writer.u64(u64::from(*stream));
+            writer.u64(*rows);
         }
-        let power = unit(&self.times);
-        to.u8(power);
+        let power = timestamp_unit_power(&self.times);
+        writer.u8(power);
         let (unit, mut previous) = (1000i64.pow(u32::from(power)), 0i64);
         for time in &self.times {
             let time = time / unit;
-            to.i64(time.wrapping_sub(previous));
+            writer.i64(time.wrapping_sub(previous));
             previous = time;
         }
-        head
+        header
     }
 }
 
 /// Returns the largest `n` up to 3 (seconds) such that all timestamps are multiples of `1000^n`.
-fn unit(times: &[i64]) -> u8 {
+fn timestamp_unit_power(times: &[i64]) -> u8 {
     let mut power = 3;
     for time in times {
         while power > 0 && time % 1000i64.pow(power) != 0 {
@@ -257,58 +257,60 @@ fn row_hash(labels_hash: u64, row: &LogRow<'_>, scratch: &mut Vec<u8>) -> u128 {
         return line;
     }
     scratch.clear();
-    let to = &mut Writer::new(scratch);
-    to.u128(line);
-    Labels::encode_pairs(row.metadata.iter().copied(), to);
+    let writer = &mut Writer::new(scratch);
+    writer.u128(line);
+    Labels::encode_pairs(row.metadata.iter().copied(), writer);
     xxh3_128(scratch)
 }
 
 /// Assigns an index to each distinct list of metadata names.
 #[derive(Default)]
-struct Shapes {
-    shapes: Vec<Shape>,
+struct ShapeInterner {
+    shapes: Vec<MetadataShape>,
     /// Index in `shapes` by the concatenated, length-prefixed names.
-    numbers: HashMap<Vec<u8>, usize, foldhash::fast::RandomState>,
+    indexes: HashMap<Vec<u8>, usize, foldhash::fast::RandomState>,
     /// Shape of the previous row.
-    last: usize,
+    last_index: usize,
     /// Memory that the names of all shapes use.
     bytes: usize,
 }
 
-struct Shape {
+struct MetadataShape {
     names: Vec<String>,
     /// For each name, the byte range of its most recent value.
-    last: Vec<Option<(usize, usize)>>,
+    last_ranges: Vec<Option<(usize, usize)>>,
 }
 
-impl Shapes {
-    fn number(&mut self, metadata: &[(&str, &str)]) -> usize {
+impl ShapeInterner {
+    fn intern(&mut self, metadata: &[(&str, &str)]) -> usize {
         let names = metadata.iter().map(|(name, _)| *name);
         if self
             .shapes
-            .get(self.last)
+            .get(self.last_index)
             .is_some_and(|last| names.clone().eq(last.names.iter().map(String::as_str)))
         {
-            return self.last;
+            return self.last_index;
         }
         let mut key = Vec::new();
         names.clone().for_each(|name| Writer::new(&mut key).str(name));
-        self.last = *self.numbers.entry(key).or_insert_with(|| {
+        self.last_index = *self.indexes.entry(key).or_insert_with(|| {
             // Each name is stored twice: in the key and in the shape.
             let overhead = size_of::<String>() + size_of::<Option<(usize, usize)>>();
             self.bytes += names.clone().map(|name| 2 * name.len() + overhead).sum::<usize>();
-            self.shapes
-                .push(Shape { names: names.map(str::to_owned).collect(), last: vec![None; metadata.len()] });
+            self.shapes.push(MetadataShape {
+                names: names.map(str::to_owned).collect(),
+                last_ranges: vec![None; metadata.len()],
+            });
             self.shapes.len() - 1
         });
-        self.last
+        self.last_index
     }
 
-    fn write(&self, to: &mut Writer<'_>) {
-        to.u64(self.shapes.len() as u64);
+    fn write(&self, writer: &mut Writer<'_>) {
+        writer.u64(self.shapes.len() as u64);
         for shape in &self.shapes {
-            to.u64(shape.names.len() as u64);
-            shape.names.iter().for_each(|name| to.str(name));
+            writer.u64(shape.names.len() as u64);
+            shape.names.iter().for_each(|name| writer.str(name));
         }
     }
 }

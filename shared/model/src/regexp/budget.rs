@@ -144,18 +144,19 @@ mod tests {
 
     #[test]
     fn ordinary_expressions_fit() {
-        assert!(fits((0..300).map(|at| format!(r"(api|web)-{at}-\w+\.example\..*"))));
-        let pods: Vec<String> =
-            (0..2000_u32).map(|at| format!("checkout-{:08x}", at.wrapping_mul(2_654_435_761))).collect();
+        assert!(fits((0..300).map(|index| format!(r"(api|web)-{index}-\w+\.example\..*"))));
+        let pods: Vec<String> = (0..2000_u32)
+            .map(|index| format!("checkout-{:08x}", index.wrapping_mul(2_654_435_761)))
+            .collect();
         assert!(fits(vec![format!("({})", pods.join("|")); 50]), "a repeated dashboard variable");
     }
 
     #[test]
     fn expensive_expressions_are_rejected() {
-        assert!(!fits((0..100).map(|at| format!(r"\pL{{60}}x{at}"))), "large automata");
+        assert!(!fits((0..100).map(|index| format!(r"\pL{{60}}x{index}"))), "large automata");
         assert!(!fits([r"\pL".repeat(5000)]), "a large syntax tree");
         assert!(!fits(["(a?)".repeat(3000)]), "a large search state");
-        assert!(!fits((0..2000).map(|at| format!("[ab]*a[ab]{{9}}{at}"))), "many search caches");
+        assert!(!fits((0..2000).map(|index| format!("[ab]*a[ab]{{9}}{index}"))), "many search caches");
         assert!(fits(["a.*".to_owned()]), "the next request has a new budget");
     }
 

@@ -1,39 +1,40 @@
 //! Translates bracketed character classes such as `[^a-z[:digit:]\d]`.
 
-use super::escape::{escape, perl_class, property};
-use super::translate::{Translated, push_literal, refuse};
+use super::escape::{parse_escape, parse_perl_class, parse_unicode_property};
+use super::translate::{TranslateResult, push_literal, syntax_error};
 
 /// Translates the class at the start of `text` into `out` and returns the remaining text.
-pub(super) fn class<'a>(text: &'a str, out: &mut String) -> Translated<&'a str> {
+pub(super) fn translate_class<'a>(text: &'a str, out: &mut String) -> TranslateResult<&'a str> {
     let mut rest = &text[1..];
     out.push('[');
     if let Some(negated) = rest.strip_prefix('^') {
         out.push('^');
         rest = negated;
     }
-    let mut first = true;
-    while first || !rest.starts_with(']') {
-        first = false;
-        if let Some((set, after)) = named(rest)? {
+    let mut is_first = true;
+    while is_first || !rest.starts_with(']') {
+        is_first = false;
+        if let Some((set, after)) = parse_posix_class(rest)? {
             out.push_str(set);
             rest = after;
-        } else if let Some((set, after)) = property(rest)?.or_else(|| backslash_class(rest)) {
+        } else if let Some((set, after)) = parse_unicode_property(rest)?.or_else(|| parse_escaped_class(rest))
+        {
             out.push_str(&set);
             rest = after;
         } else {
-            rest = range(text, rest, out)?;
+            rest = translate_range(text, rest, out)?;
         }
     }
     out.push(']');
     Ok(&rest[1..])
 }
 
-fn backslash_class(text: &str) -> Option<(String, &str)> {
-    text.starts_with('\\').then(|| perl_class(text)).flatten()
+fn parse_escaped_class(text: &str) -> Option<(String, &str)> {
+    text.starts_with('\\').then(|| parse_perl_class(text)).flatten()
 }
 
 /// Parses a POSIX class, `[:name:]`. Returns `None` unless both delimiters are present.
-fn named(text: &str) -> Translated<Option<(&str, &str)>> {
+fn parse_posix_class(text: &str) -> TranslateResult<Option<(&str, &str)>> {
     const NAMES: [&str; 14] = [
         "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
         "upper", "word", "xdigit",
@@ -41,24 +42,25 @@ fn named(text: &str) -> Translated<Option<(&str, &str)>> {
     let Some((name, after)) = text.strip_prefix("[:").and_then(|inner| inner.split_once(":]")) else {
         return Ok(None);
     };
-    let whole = &text[..text.len() - after.len()];
+    let posix_class = &text[..text.len() - after.len()];
     if !NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
-        return refuse("invalid character class range", whole);
+        return syntax_error("invalid character class range", posix_class);
     }
-    Ok(Some((whole, after)))
+    Ok(Some((posix_class, after)))
 }
 
 /// Translates a single character or a character range, and returns the remaining text.
-fn range<'a>(whole: &'a str, text: &'a str, out: &mut String) -> Translated<&'a str> {
-    let (low, mut rest) = character(whole, text)?;
+fn translate_range<'a>(class_text: &'a str, text: &'a str, out: &mut String) -> TranslateResult<&'a str> {
+    let (low, mut rest) = parse_char(class_text, text)?;
     push_literal(out, low);
     // A hyphen directly before the closing bracket is a literal.
-    if let Some(behind) =
-        rest.strip_prefix('-').filter(|behind| !behind.is_empty() && !behind.starts_with(']'))
+    if let Some(after_hyphen) = rest
+        .strip_prefix('-')
+        .filter(|after_hyphen| !after_hyphen.is_empty() && !after_hyphen.starts_with(']'))
     {
-        let (high, after) = character(whole, behind)?;
+        let (high, after) = parse_char(class_text, after_hyphen)?;
         if high < low {
-            return refuse("invalid character class range", &text[..text.len() - after.len()]);
+            return syntax_error("invalid character class range", &text[..text.len() - after.len()]);
         }
         out.push('-');
         push_literal(out, high);
@@ -67,10 +69,10 @@ fn range<'a>(whole: &'a str, text: &'a str, out: &mut String) -> Translated<&'a 
     Ok(rest)
 }
 
-fn character<'a>(whole: &'a str, text: &'a str) -> Translated<(char, &'a str)> {
+fn parse_char<'a>(class_text: &'a str, text: &'a str) -> TranslateResult<(char, &'a str)> {
     match text.chars().next() {
-        None => refuse("missing closing ]", whole),
-        Some('\\') => escape(text),
+        None => syntax_error("missing closing ]", class_text),
+        Some('\\') => parse_escape(text),
         Some(c) => Ok((c, &text[c.len_utf8()..])),
     }
 }

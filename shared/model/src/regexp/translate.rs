@@ -1,23 +1,27 @@
 //! Translates groups, repetitions and literals from Go's syntax to the syntax of `regex-syntax`.
 
 use super::MatcherError;
-use super::class::class;
-use super::escape::{escape, perl_class, property};
+use super::class::translate_class;
+use super::escape::{parse_escape, parse_perl_class, parse_unicode_property};
 
 /// The largest count in `x{n}`.
 const MAX_REPEAT: u32 = 1000;
 
-pub(super) type Translated<T> = Result<T, MatcherError>;
+pub(super) type TranslateResult<T> = Result<T, MatcherError>;
 
 /// Returns an error in Go's format: the reason, followed by the offending part of the pattern.
-pub(super) fn refuse<T>(why: &str, part: &str) -> Translated<T> {
-    Err(MatcherError { message: format!("{why}: `{part}`") })
+pub(super) fn syntax_error<T>(reason: &str, excerpt: &str) -> TranslateResult<T> {
+    Err(MatcherError { message: format!("{reason}: `{excerpt}`") })
 }
 
 /// Translates a Go pattern to an equivalent `regex-syntax` pattern.
-pub(super) fn translate(pattern: &str) -> Translated<String> {
-    let mut translator =
-        Translator { whole: pattern, rest: pattern, out: String::with_capacity(pattern.len() + 8), open: 0 };
+pub(super) fn translate(pattern: &str) -> TranslateResult<String> {
+    let mut translator = PatternTranslator {
+        pattern: pattern,
+        rest: pattern,
+        out: String::with_capacity(pattern.len() + 8),
+        open_groups: 0,
+    };
     translator.run()?;
     Ok(translator.out)
 }
@@ -30,203 +34,222 @@ pub(super) fn push_literal(out: &mut String, c: char) {
     out.push(c);
 }
 
-struct Translator<'a> {
-    whole: &'a str,
+struct PatternTranslator<'a> {
+    pattern: &'a str,
     rest: &'a str,
     out: String,
-    open: usize,
+    open_groups: usize,
 }
 
 /// The kind of the previous token, which determines whether a repetition operator may follow.
 #[derive(Clone, Copy, PartialEq)]
-enum Before<'a> {
+enum PreviousToken<'a> {
     /// The start of the pattern, a group or an alternative.
-    Nothing,
+    Start,
     /// An expression that can be repeated.
     Atom,
     /// A repetition operator. Holds the rest of the pattern from that operator on, for error messages.
     Repetition(&'a str),
 }
 
-impl<'a> Translator<'a> {
-    fn run(&mut self) -> Translated<()> {
-        let mut before = Before::Nothing;
+impl<'a> PatternTranslator<'a> {
+    fn run(&mut self) -> TranslateResult<()> {
+        let mut previous = PreviousToken::Start;
         while let Some(c) = self.rest.chars().next() {
-            let here = self.rest;
-            let next = &here[c.len_utf8()..];
-            before = match c {
-                '(' => self.group(before)?,
+            let current = self.rest;
+            let next = &current[c.len_utf8()..];
+            previous = match c {
+                '(' => self.translate_group(previous)?,
                 ')' => {
-                    if self.open == 0 {
-                        return refuse("unexpected )", self.whole);
+                    if self.open_groups == 0 {
+                        return syntax_error("unexpected )", self.pattern);
                     }
-                    self.open -= 1;
-                    self.take(')', next);
-                    Before::Atom
+                    self.open_groups -= 1;
+                    self.emit(')', next);
+                    PreviousToken::Atom
                 }
                 '|' => {
-                    self.take('|', next);
-                    Before::Nothing
+                    self.emit('|', next);
+                    PreviousToken::Start
                 }
                 '[' => {
-                    self.rest = class(here, &mut self.out)?;
-                    Before::Atom
+                    self.rest = translate_class(current, &mut self.out)?;
+                    PreviousToken::Atom
                 }
-                '*' | '+' | '?' => self.repetition(&here[..1], next, before)?,
-                '{' => match counts(here) {
+                '*' | '+' | '?' => self.translate_repetition(&current[..1], next, previous)?,
+                '{' => match parse_repeat_range(current) {
                     Some((low, high, after)) => {
-                        let text = &here[..here.len() - after.len()];
-                        let too_many =
+                        let text = &current[..current.len() - after.len()];
+                        let is_invalid_count =
                             low > MAX_REPEAT || high.is_some_and(|high| high > MAX_REPEAT || high < low);
-                        let found = self.repetition(text, after, before)?;
-                        if too_many {
-                            return refuse("invalid repeat count", text);
+                        let token = self.translate_repetition(text, after, previous)?;
+                        if is_invalid_count {
+                            return syntax_error("invalid repeat count", text);
                         }
-                        found
+                        token
                     }
-                    None => self.literal('{', next),
+                    None => self.emit_literal('{', next),
                 },
-                '\\' => self.escaped(before)?,
+                '\\' => self.translate_escape(previous)?,
                 '^' | '$' | '.' => {
-                    self.take(c, next);
-                    Before::Atom
+                    self.emit(c, next);
+                    PreviousToken::Atom
                 }
-                _ => self.literal(c, next),
+                _ => self.emit_literal(c, next),
             };
         }
-        if self.open > 0 {
-            return refuse("missing closing )", self.whole);
+        if self.open_groups > 0 {
+            return syntax_error("missing closing )", self.pattern);
         }
         Ok(())
     }
 
-    fn take(&mut self, c: char, next: &'a str) {
+    fn emit(&mut self, c: char, next: &'a str) {
         self.out.push(c);
         self.rest = next;
     }
 
-    fn literal(&mut self, c: char, next: &'a str) -> Before<'a> {
+    fn emit_literal(&mut self, c: char, next: &'a str) -> PreviousToken<'a> {
         push_literal(&mut self.out, c);
         self.rest = next;
-        Before::Atom
+        PreviousToken::Atom
     }
 
-    fn repetition(&mut self, text: &str, after: &'a str, before: Before<'a>) -> Translated<Before<'a>> {
-        let here = self.rest;
+    fn translate_repetition(
+        &mut self,
+        text: &str,
+        after: &'a str,
+        previous: PreviousToken<'a>,
+    ) -> TranslateResult<PreviousToken<'a>> {
+        let current = self.rest;
         let lazy = after.strip_prefix('?');
         let after = lazy.unwrap_or(after);
-        match before {
-            Before::Repetition(first) => {
-                return refuse("invalid nested repetition operator", &first[..first.len() - after.len()]);
+        match previous {
+            PreviousToken::Repetition(first) => {
+                return syntax_error(
+                    "invalid nested repetition operator",
+                    &first[..first.len() - after.len()],
+                );
             }
-            Before::Nothing => {
-                return refuse("missing argument to repetition operator", &here[..here.len() - after.len()]);
+            PreviousToken::Start => {
+                return syntax_error(
+                    "missing argument to repetition operator",
+                    &current[..current.len() - after.len()],
+                );
             }
-            Before::Atom => {}
+            PreviousToken::Atom => {}
         }
         self.out.push_str(text);
         if lazy.is_some() {
             self.out.push('?');
         }
         self.rest = after;
-        Ok(Before::Repetition(here))
+        Ok(PreviousToken::Repetition(current))
     }
 
-    fn escaped(&mut self, before: Before<'a>) -> Translated<Before<'a>> {
-        let here = self.rest;
-        match here.as_bytes().get(1) {
+    fn translate_escape(&mut self, previous: PreviousToken<'a>) -> TranslateResult<PreviousToken<'a>> {
+        let current = self.rest;
+        match current.as_bytes().get(1) {
             Some(b'A' | b'z') => {
-                self.out.push_str(&here[..2]);
-                self.rest = &here[2..];
+                self.out.push_str(&current[..2]);
+                self.rest = &current[2..];
             }
             Some(b'b' | b'B') => {
                 self.out.push_str("(?-u:");
-                self.out.push_str(&here[..2]);
+                self.out.push_str(&current[..2]);
                 self.out.push(')');
-                self.rest = &here[2..];
+                self.rest = &current[2..];
             }
-            Some(b'C') => return refuse("invalid escape sequence", "\\C"),
+            Some(b'C') => return syntax_error("invalid escape sequence", "\\C"),
             Some(b'Q') => {
-                let (text, after) = here[2..].split_once("\\E").unwrap_or((&here[2..], ""));
+                let (text, after) = current[2..].split_once("\\E").unwrap_or((&current[2..], ""));
                 text.chars().for_each(|c| push_literal(&mut self.out, c));
                 self.rest = after;
                 // After an empty `\Q\E`, a repetition applies to the preceding token.
-                return Ok(if text.is_empty() { before } else { Before::Atom });
+                return Ok(if text.is_empty() { previous } else { PreviousToken::Atom });
             }
             _ => {
-                if let Some((text, after)) = property(here)?.or_else(|| perl_class(here)) {
+                if let Some((text, after)) =
+                    parse_unicode_property(current)?.or_else(|| parse_perl_class(current))
+                {
                     self.out.push_str(&text);
                     self.rest = after;
                 } else {
-                    let (c, after) = escape(here)?;
+                    let (c, after) = parse_escape(current)?;
                     push_literal(&mut self.out, c);
                     self.rest = after;
                 }
             }
         }
-        Ok(Before::Atom)
+        Ok(PreviousToken::Atom)
     }
 
     /// Translates `(`, `(?P<name>`, `(?flags:` or `(?flags)`.
-    fn group(&mut self, before: Before<'a>) -> Translated<Before<'a>> {
-        let here = self.rest;
-        let Some(inner) = here.strip_prefix("(?") else {
-            self.open += 1;
-            self.take('(', &here[1..]);
-            return Ok(Before::Nothing);
+    fn translate_group(&mut self, previous: PreviousToken<'a>) -> TranslateResult<PreviousToken<'a>> {
+        let current = self.rest;
+        let Some(inner) = current.strip_prefix("(?") else {
+            self.open_groups += 1;
+            self.emit('(', &current[1..]);
+            return Ok(PreviousToken::Start);
         };
         if let Some(named) = inner.strip_prefix("P<").or_else(|| inner.strip_prefix('<')) {
             let Some((name, after)) = named.split_once('>') else {
-                return refuse("invalid named capture", here);
+                return syntax_error("invalid named capture", current);
             };
             if name.is_empty() || !name.chars().all(|c| c == '_' || c.is_ascii_alphanumeric()) {
-                return refuse("invalid named capture", &here[..here.len() - after.len()]);
+                return syntax_error("invalid named capture", &current[..current.len() - after.len()]);
             }
-            self.open += 1;
+            self.open_groups += 1;
             self.out.push_str(&format!("(?P<{name}>"));
             self.rest = after;
-            return Ok(Before::Nothing);
+            return Ok(PreviousToken::Start);
         }
-        self.flags(here, inner, before)
+        self.translate_flags(current, inner, previous)
     }
 
-    fn flags(&mut self, here: &'a str, inner: &'a str, before: Before<'a>) -> Translated<Before<'a>> {
+    fn translate_flags(
+        &mut self,
+        current: &'a str,
+        inner: &'a str,
+        previous: PreviousToken<'a>,
+    ) -> TranslateResult<PreviousToken<'a>> {
         // The last occurrence of each flag wins.
         let mut flags: Vec<(char, bool)> = Vec::new();
-        let (mut on, mut seen) = (true, false);
-        for (at, c) in inner.char_indices() {
+        let (mut enabled, mut has_flag) = (true, false);
+        for (offset, c) in inner.char_indices() {
             match c {
                 'i' | 'm' | 's' | 'U' => {
                     flags.retain(|(flag, _)| *flag != c);
-                    flags.push((c, on));
-                    seen = true;
+                    flags.push((c, enabled));
+                    has_flag = true;
                 }
-                '-' if on => (on, seen) = (false, false),
-                ':' | ')' if on || seen => {
-                    let names = |wanted| flags.iter().filter(move |(_, on)| *on == wanted).map(|(c, _)| *c);
+                '-' if enabled => (enabled, has_flag) = (false, false),
+                ':' | ')' if enabled || has_flag => {
+                    let names =
+                        |wanted| flags.iter().filter(move |(_, enabled)| *enabled == wanted).map(|(c, _)| *c);
                     let (set, cleared): (String, String) = (names(true).collect(), names(false).collect());
                     let minus = if cleared.is_empty() { "" } else { "-" };
                     if c == ':' || !flags.is_empty() {
                         self.out.push_str(&format!("(?{set}{minus}{cleared}{c}"));
                     }
-                    self.rest = &inner[at + 1..];
-                    self.open += usize::from(c == ':');
-                    return Ok(if c == ':' { Before::Nothing } else { before });
+                    self.rest = &inner[offset + 1..];
+                    self.open_groups += usize::from(c == ':');
+                    return Ok(if c == ':' { PreviousToken::Start } else { previous });
                 }
                 _ => {
-                    let end = here.len() - inner.len() + at + c.len_utf8();
-                    return refuse("invalid or unsupported Perl syntax", &here[..end]);
+                    let end = current.len() - inner.len() + offset + c.len_utf8();
+                    return syntax_error("invalid or unsupported Perl syntax", &current[..end]);
                 }
             }
         }
-        refuse("missing closing )", self.whole)
+        syntax_error("missing closing )", self.pattern)
     }
 }
 
 /// Parses `{n}`, `{n,}` or `{n,m}` and returns the bounds and the remaining text. `None` means that the brace
 /// is a literal.
-fn counts(text: &str) -> Option<(u32, Option<u32>, &str)> {
-    let (low, rest) = count(text.strip_prefix('{')?)?;
+fn parse_repeat_range(text: &str) -> Option<(u32, Option<u32>, &str)> {
+    let (low, rest) = parse_repeat_count(text.strip_prefix('{')?)?;
     if let Some(after) = rest.strip_prefix('}') {
         return Some((low, None, after));
     }
@@ -234,13 +257,13 @@ fn counts(text: &str) -> Option<(u32, Option<u32>, &str)> {
     if let Some(after) = rest.strip_prefix('}') {
         return Some((low, None, after));
     }
-    let (high, rest) = count(rest)?;
+    let (high, rest) = parse_repeat_count(rest)?;
     Some((low, Some(high), rest.strip_prefix('}')?))
 }
 
 /// Parses a decimal number without leading zeros. Overflow saturates, so that the caller rejects the count as
 /// too large.
-fn count(text: &str) -> Option<(u32, &str)> {
+fn parse_repeat_count(text: &str) -> Option<(u32, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     if digits == 0 || (digits > 1 && text.starts_with('0')) {
         return None;

@@ -7,25 +7,25 @@
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::big::BigSum;
+use super::big::FixedPointSum;
 
 /// Terms of at least this magnitude (`2^900`) are scaled down and summed separately, so that no partial sum
 /// overflows.
-const HUGE: f64 = f64::from_bits((1023 + 900) << 52);
+const HUGE_THRESHOLD: f64 = f64::from_bits((1023 + 900) << 52);
 /// Huge terms are scaled by `2^-HUGE_SHIFT`.
 pub(super) const HUGE_SHIFT: i32 = 200;
-const SCALE_DOWN: f64 = f64::from_bits((1023 - 200) << 52);
+const HUGE_SCALE_FACTOR: f64 = f64::from_bits((1023 - 200) << 52);
 
 /// An upper bound (`2^1010`) that no part of a valid sum reaches. Used to validate decoded sums.
-const LARGEST_PART: f64 = f64::from_bits((1023 + 1010) << 52);
+const MAX_PART_MAGNITUDE: f64 = f64::from_bits((1023 + 1010) << 52);
 
-const NAN: u8 = 1;
-const POSITIVE_INFINITY: u8 = 2;
-const NEGATIVE_INFINITY: u8 = 4;
+const FLAG_NAN: u8 = 1;
+const FLAG_POSITIVE_INFINITY: u8 = 2;
+const FLAG_NEGATIVE_INFINITY: u8 = 4;
 /// A negative zero was added.
-const NEGATIVE_ZERO: u8 = 8;
+const FLAG_NEGATIVE_ZERO: u8 = 8;
 /// A finite value other than negative zero was added.
-const OTHER: u8 = 16;
+const FLAG_FINITE: u8 = 16;
 
 /// An exact sum of floats.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -33,7 +33,7 @@ pub struct ExactSum {
     /// The nonoverlapping parts of the sum, in order of increasing magnitude.
     parts: SmallVec<[f64; 2]>,
     /// A second expansion for huge terms, which are scaled by `2^-HUGE_SHIFT`.
-    #[expect(clippy::box_collection, reason = "there is a sum per step, and nearly none has huge summands")]
+    #[expect(clippy::box_collection, reason = "one sum is stored per step, and huge terms are rare")]
     huge: Option<Box<Vec<f64>>>,
     flags: u8,
 }
@@ -55,35 +55,35 @@ pub(super) fn two_product(a: f64, b: f64) -> (f64, f64) {
 }
 
 /// Storage for the parts of an expansion.
-trait Expansion {
+trait FloatExpansion {
     fn parts(&mut self) -> &mut [f64];
-    fn replace_tail(&mut self, kept: usize, last: f64);
+    fn replace_tail(&mut self, len: usize, last: f64);
 }
 
-impl Expansion for SmallVec<[f64; 2]> {
+impl FloatExpansion for SmallVec<[f64; 2]> {
     #[inline]
     fn parts(&mut self) -> &mut [f64] {
         self
     }
 
     #[inline]
-    fn replace_tail(&mut self, kept: usize, last: f64) {
-        self.truncate(kept);
+    fn replace_tail(&mut self, len: usize, last: f64) {
+        self.truncate(len);
         if last != 0.0 {
             self.push(last);
         }
     }
 }
 
-impl Expansion for Vec<f64> {
+impl FloatExpansion for Vec<f64> {
     #[inline]
     fn parts(&mut self) -> &mut [f64] {
         self
     }
 
     #[inline]
-    fn replace_tail(&mut self, kept: usize, last: f64) {
-        self.truncate(kept);
+    fn replace_tail(&mut self, len: usize, last: f64) {
+        self.truncate(len);
         if last != 0.0 {
             self.push(last);
         }
@@ -91,22 +91,22 @@ impl Expansion for Vec<f64> {
 }
 
 #[inline]
-fn grow(expansion: &mut impl Expansion, mut value: f64) {
+fn grow_expansion(expansion: &mut impl FloatExpansion, mut value: f64) {
     let parts = expansion.parts();
-    let mut kept = 0;
+    let mut len = 0;
     for i in 0..parts.len() {
         let (sum, error) = two_sum(value, parts[i]);
         if error != 0.0 {
-            parts[kept] = error;
-            kept += 1;
+            parts[len] = error;
+            len += 1;
         }
         value = sum;
     }
-    expansion.replace_tail(kept, value);
+    expansion.replace_tail(len, value);
 }
 
 /// Rounds an expansion to the nearest float, with ties to even.
-fn round(parts: &[f64]) -> f64 {
+fn round_expansion(parts: &[f64]) -> f64 {
     let Some((last, rest)) = parts.split_last() else { return 0.0 };
     let mut sum = *last;
     let mut rest = rest.iter().rev();
@@ -117,9 +117,9 @@ fn round(parts: &[f64]) -> f64 {
             // If the error is exactly half an ulp, the sign of the next smaller part breaks the tie.
             if rest.next().is_some_and(|next| (*next < 0.0) == (error < 0.0)) {
                 let twice = error * 2.0;
-                let moved = sum + twice;
-                if moved - sum == twice {
-                    sum = moved;
+                let adjusted = sum + twice;
+                if adjusted - sum == twice {
+                    sum = adjusted;
                 }
             }
             break;
@@ -130,25 +130,25 @@ fn round(parts: &[f64]) -> f64 {
 
 impl ExactSum {
     /// The flags of a sum that contains only ordinary values. See [`ExactSum::is_ordinary`].
-    pub(super) const ORDINARY: u8 = OTHER;
+    pub(super) const ORDINARY_FLAGS: u8 = FLAG_FINITE;
 
     /// Returns whether `value` needs no special handling: it is finite, far from overflow, and not negative
     /// zero.
     #[inline]
     pub(super) fn is_ordinary(value: f64) -> bool {
-        (value.abs() < HUGE) & (value.to_bits() != 1 << 63)
+        (value.abs() < HUGE_THRESHOLD) & (value.to_bits() != 1 << 63)
     }
 
     /// Returns whether `value` is within the valid range for a part of a sum.
     #[inline]
-    pub(super) fn is_part(value: f64) -> bool {
-        value.abs() < LARGEST_PART
+    pub(super) fn is_valid_part(value: f64) -> bool {
+        value.abs() < MAX_PART_MAGNITUDE
     }
 
     /// Creates the sum of `parts`, with its flags set to `initial_flags`.
-    pub(super) fn of_parts<const N: usize>(kinds: u8, parts: [f64; N]) -> Self {
-        let mut sum = Self { flags: kinds, ..Self::default() };
-        parts.into_iter().filter(|part| *part != 0.0).for_each(|part| grow(&mut sum.parts, part));
+    pub(super) fn from_parts<const N: usize>(initial_flags: u8, parts: [f64; N]) -> Self {
+        let mut sum = Self { flags: initial_flags, ..Self::default() };
+        parts.into_iter().filter(|part| *part != 0.0).for_each(|part| grow_expansion(&mut sum.parts, part));
         sum
     }
 
@@ -157,17 +157,17 @@ impl ExactSum {
     pub fn add(&mut self, value: f64) {
         if !value.is_finite() {
             self.flags |= if value.is_nan() {
-                NAN
+                FLAG_NAN
             } else if value > 0.0 {
-                POSITIVE_INFINITY
+                FLAG_POSITIVE_INFINITY
             } else {
-                NEGATIVE_INFINITY
+                FLAG_NEGATIVE_INFINITY
             };
             return;
         }
-        self.flags |= if value == 0.0 && value.is_sign_negative() { NEGATIVE_ZERO } else { OTHER };
-        if value.abs() >= HUGE {
-            grow(self.huge.get_or_insert_default().as_mut(), value * SCALE_DOWN);
+        self.flags |= if value == 0.0 && value.is_sign_negative() { FLAG_NEGATIVE_ZERO } else { FLAG_FINITE };
+        if value.abs() >= HUGE_THRESHOLD {
+            grow_expansion(self.huge.get_or_insert_default().as_mut(), value * HUGE_SCALE_FACTOR);
         } else {
             self.add_part(value);
         }
@@ -176,8 +176,8 @@ impl ExactSum {
     /// Adds a float that the caller knows to be far from overflow.
     #[inline]
     pub(super) fn add_part(&mut self, value: f64) {
-        self.flags |= OTHER * u8::from(value != 0.0);
-        grow(&mut self.parts, value);
+        self.flags |= FLAG_FINITE * u8::from(value != 0.0);
+        grow_expansion(&mut self.parts, value);
     }
 
     #[inline]
@@ -188,10 +188,10 @@ impl ExactSum {
     /// Adds another sum.
     pub fn merge(&mut self, other: &Self) {
         self.flags |= other.flags;
-        other.parts.iter().for_each(|part| grow(&mut self.parts, *part));
+        other.parts.iter().for_each(|part| grow_expansion(&mut self.parts, *part));
         if let Some(huge) = &other.huge {
-            let own = self.huge.get_or_insert_default();
-            huge.iter().for_each(|part| grow(own.as_mut(), *part));
+            let huge_parts = self.huge.get_or_insert_default();
+            huge.iter().for_each(|part| grow_expansion(huge_parts.as_mut(), *part));
         }
     }
 
@@ -202,15 +202,15 @@ impl ExactSum {
     }
 
     /// Returns whether NaN or an infinity has been added.
-    pub(super) fn is_special(&self) -> bool {
-        self.flags & (NAN | POSITIVE_INFINITY | NEGATIVE_INFINITY) != 0
+    pub(super) fn has_non_finite(&self) -> bool {
+        self.flags & (FLAG_NAN | FLAG_POSITIVE_INFINITY | FLAG_NEGATIVE_INFINITY) != 0
     }
 
-    fn special(&self) -> Option<f64> {
-        match self.flags & (NAN | POSITIVE_INFINITY | NEGATIVE_INFINITY) {
+    fn non_finite_value(&self) -> Option<f64> {
+        match self.flags & (FLAG_NAN | FLAG_POSITIVE_INFINITY | FLAG_NEGATIVE_INFINITY) {
             0 => None,
-            POSITIVE_INFINITY => Some(f64::INFINITY),
-            NEGATIVE_INFINITY => Some(f64::NEG_INFINITY),
+            FLAG_POSITIVE_INFINITY => Some(f64::INFINITY),
+            FLAG_NEGATIVE_INFINITY => Some(f64::NEG_INFINITY),
             _ => Some(f64::NAN),
         }
     }
@@ -218,26 +218,26 @@ impl ExactSum {
     /// Returns the sum, rounded to the nearest float.
     #[must_use]
     pub fn value(&self) -> f64 {
-        if let Some(special) = self.special() {
-            return special;
+        if let Some(non_finite) = self.non_finite_value() {
+            return non_finite;
         }
         let value = match &self.huge {
-            None => round(&self.parts),
-            Some(huge) => BigSum::of(&self.parts, huge).to_float(0),
+            None => round_expansion(&self.parts),
+            Some(huge) => FixedPointSum::from_parts(&self.parts, huge).to_float(0),
         };
         // As in IEEE 754, the sum is negative zero only if every term was negative zero.
-        if value == 0.0 { if self.flags == NEGATIVE_ZERO { -0.0 } else { 0.0 } } else { value }
+        if value == 0.0 { if self.flags == FLAG_NEGATIVE_ZERO { -0.0 } else { 0.0 } } else { value }
     }
 
     /// Returns the sum divided by `count`. The result is correct even if the sum itself overflows an `f64`.
     #[must_use]
     pub fn mean(&self, count: u64) -> f64 {
         let value = self.value();
-        if value.is_finite() || self.is_special() {
+        if value.is_finite() || self.has_non_finite() {
             return value / count as f64;
         }
         let huge = self.huge.as_ref().map_or(&[][..], |huge| huge.as_slice());
-        let scaled = BigSum::of(&self.parts, huge).to_float(-64);
+        let scaled = FixedPointSum::from_parts(&self.parts, huge).to_float(-64);
         scaled / count as f64 * 2f64.powi(64)
     }
 
@@ -257,19 +257,19 @@ impl ExactSum {
     /// # Errors
     /// [`CodecError`] if the input is truncated or invalid.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let head = input.u8()?;
-        let mut sum = Self { flags: head & 0x7f, ..Self::default() };
-        let part = |input: &mut Reader<'_>| match input.f64()? {
-            part if Self::is_part(part) => Ok(part),
-            _ => Err(CodecError::Invalid("part of a sum is out of range")),
+        let header = input.u8()?;
+        let mut sum = Self { flags: header & 0x7f, ..Self::default() };
+        let read_part = |input: &mut Reader<'_>| match input.f64()? {
+            part if Self::is_valid_part(part) => Ok(part),
+            _ => Err(CodecError::Invalid("exact sum has a component that is out of range")),
         };
         for _ in 0..input.count(8)? {
-            sum.parts.push(part(input)?);
+            sum.parts.push(read_part(input)?);
         }
-        if head & 0x80 != 0 {
+        if header & 0x80 != 0 {
             let huge = sum.huge.get_or_insert_default();
             for _ in 0..input.count(8)? {
-                huge.push(part(input)?);
+                huge.push(read_part(input)?);
             }
         }
         Ok(sum)
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn cancellation_is_exact() {
+    fn handles_cancellation_overflow_and_special_values() {
         assert_eq!(sum(&[1e100, 1.0, -1e100]).value(), 1.0);
         assert_eq!(sum(&[0.1; 10]).value(), 1.0);
         assert_eq!(sum(&[1e308, 1e308, -1e308, 3.0, -1e308]).value(), 3.0);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_are_rounded_by_what_follows() {
+    fn smaller_terms_break_rounding_ties() {
         let ulp = f64::EPSILON;
         assert_eq!(sum(&[1.0, ulp / 2.0]).value(), 1.0);
         assert_eq!(sum(&[1.0, ulp / 2.0, 1e-300]).value(), 1.0 + ulp);
@@ -323,11 +323,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_order_and_split_give_the_same_bits(
+        fn sum_is_independent_of_order_and_sharding(
             values in prop::collection::vec(any_float(), 1..40),
             seed in prop::collection::vec(0usize..5, 40),
         ) {
-            let whole = sum(&values);
+            let unsharded = sum(&values);
             let mut shards = vec![ExactSum::default(); 5];
             for (value, shard) in values.iter().zip(&seed).rev() {
                 shards[*shard].add(*value);
@@ -338,14 +338,14 @@ mod tests {
                 shard.encode(&mut Writer::new(&mut bytes));
                 merged.merge(&ExactSum::decode(&mut Reader::new(&bytes)).unwrap());
             }
-            prop_assert_eq!(whole.value().to_bits(), merged.value().to_bits());
-            prop_assert_eq!(whole.mean(7).to_bits(), merged.mean(7).to_bits());
+            prop_assert_eq!(unsharded.value().to_bits(), merged.value().to_bits());
+            prop_assert_eq!(unsharded.mean(7).to_bits(), merged.mean(7).to_bits());
         }
 
         #[test]
-        fn the_big_sum_agrees_with_the_expansion(values in prop::collection::vec(-1e200f64..1e200, 1..20)) {
+        fn fixed_point_sum_matches_expansion(values in prop::collection::vec(-1e200f64..1e200, 1..20)) {
             let sum = sum(&values);
-            prop_assert_eq!(sum.value().to_bits(), BigSum::of(&sum.parts, &[]).to_float(0).to_bits());
+            prop_assert_eq!(sum.value().to_bits(), FixedPointSum::from_parts(&sum.parts, &[]).to_float(0).to_bits());
         }
     }
 }

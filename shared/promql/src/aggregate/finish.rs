@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::select::{keep_ranked, sort_instant};
-use super::state::Sums;
+use super::select::{select_series, sort_instant};
+use super::state::SumState;
 use super::{GroupState, PartialSpec, StateError, StepStates};
-use crate::annotations::{HistogramOp, Notes};
+use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{AggregateOp, Pos};
-use crate::value::{ABSENT, Column, Grid, quantile};
+use crate::value::{ABSENT, EvalGrid, SeriesColumn, quantile};
 
 /// Converts the groups of an aggregation to result series, after the states from all nodes have been merged.
 ///
@@ -19,35 +19,35 @@ use crate::value::{ABSENT, Column, Grid, quantile};
 pub fn finish(
     spec: &PartialSpec,
     groups: Vec<GroupState>,
-    grid: Grid,
-) -> Result<(Vec<Column>, Notes), StateError> {
-    if !groups.iter().all(|group| group.steps.fits(spec.op, grid.steps())) {
+    grid: EvalGrid,
+) -> Result<(Vec<SeriesColumn>, AnnotationCollector), StateError> {
+    if !groups.iter().all(|group| group.steps.is_compatible(spec.op, grid.steps())) {
         return Err(StateError);
     }
-    let mut notes = Notes::default();
-    notes.enter(spec.pos);
-    let columns = finish_groups(spec, groups, grid.steps(), &mut notes);
-    Ok((columns, notes))
+    let mut annotations = AnnotationCollector::default();
+    annotations.enter_node(spec.pos);
+    let columns = finish_groups(spec, groups, grid.steps(), &mut annotations);
+    Ok((columns, annotations))
 }
 
 pub(crate) fn finish_groups(
     spec: &PartialSpec,
     groups: Vec<GroupState>,
     steps: usize,
-    notes: &mut Notes,
-) -> Vec<Column> {
+    annotations: &mut AnnotationCollector,
+) -> Vec<SeriesColumn> {
     let mut columns = Vec::with_capacity(groups.len());
     for group in groups {
         if let StepStates::Series(series) = group.steps {
             let params = spec.param.values(steps);
-            let mut chosen = keep_ranked(spec.op, series, &params);
+            let mut selected = select_series(spec.op, series, &params);
             if steps == 1 && matches!(spec.op, AggregateOp::Topk | AggregateOp::Bottomk) {
-                sort_instant(spec.op, &mut chosen);
+                sort_instant(spec.op, &mut selected);
             }
-            columns.extend(chosen);
+            columns.extend(selected);
             continue;
         }
-        let column = finish_group(spec, group, steps, notes);
+        let column = finish_group(spec, group, steps, annotations);
         if !column.is_empty() {
             columns.push(column);
         }
@@ -55,8 +55,13 @@ pub(crate) fn finish_groups(
     columns
 }
 
-fn finish_group(spec: &PartialSpec, group: GroupState, steps: usize, notes: &mut Notes) -> Column {
-    let mut column = Column {
+fn finish_group(
+    spec: &PartialSpec,
+    group: GroupState,
+    steps: usize,
+    annotations: &mut AnnotationCollector,
+) -> SeriesColumn {
+    let mut column = SeriesColumn {
         labels: group.labels,
         drop_name: group.drop_name,
         floats: vec![ABSENT; steps],
@@ -66,7 +71,7 @@ fn finish_group(spec: &PartialSpec, group: GroupState, steps: usize, notes: &mut
     match group.steps {
         StepStates::Sum(sums) => {
             let name = group.histogram_name.as_deref().unwrap_or("");
-            finish_sums(spec.op == AggregateOp::Avg, &sums, &mut column, spec.expr_pos, name, notes);
+            finish_sums(spec.op == AggregateOp::Avg, &sums, &mut column, spec.expr_pos, name, annotations);
         }
         StepStates::Count(counts) => {
             for (float, count) in floats.iter_mut().zip(counts).filter(|(_, count)| *count > 0) {
@@ -77,8 +82,7 @@ fn finish_group(spec: &PartialSpec, group: GroupState, steps: usize, notes: &mut
         StepStates::Moments(moments) => {
             for (float, moments) in floats.iter_mut().zip(&moments).filter(|(_, moments)| !moments.is_empty())
             {
-                *float =
-                    if spec.op == AggregateOp::Stddev { moments.deviation() } else { moments.variance() };
+                *float = if spec.op == AggregateOp::Stddev { moments.std_dev() } else { moments.variance() };
             }
         }
         StepStates::Values(mut values) => {
@@ -92,29 +96,36 @@ fn finish_group(spec: &PartialSpec, group: GroupState, steps: usize, notes: &mut
     column
 }
 
-fn finish_sums(is_mean: bool, sums: &Sums, column: &mut Column, pos: Pos, name: &str, notes: &mut Notes) {
+fn finish_sums(
+    is_mean: bool,
+    sums: &SumState,
+    column: &mut SeriesColumn,
+    pos: Pos,
+    name: &str,
+    annotations: &mut AnnotationCollector,
+) {
     for step in (0..column.floats.len()).filter(|step| !sums.floats.is_empty_at(*step)) {
         let floats = &sums.floats;
         column.floats[step] =
             if is_mean { floats.sum(step).mean(floats.counts[step]) } else { floats.value(step) };
     }
     for (step, sum) in &sums.histograms {
-        let at = *step as usize;
-        if !sums.floats.is_empty_at(at) {
-            column.floats[at] = ABSENT;
-            notes.mixed_floats_histograms_aggregation(pos);
+        let step_index = *step as usize;
+        if !sums.floats.is_empty_at(step_index) {
+            column.floats[step_index] = ABSENT;
+            annotations.warn_mixed_types_in_aggregation(pos);
             continue;
         }
-        let (total, sum_notes) = sum.finish(if is_mean { sums.floats.counts[at] } else { 1 });
+        let (total, warnings) = sum.finish(if is_mean { sums.floats.counts[step_index] } else { 1 });
         let Some(total) = total else {
-            notes.mixed_schemas(pos, name);
+            annotations.warn_mixed_schemas(pos, name);
             continue;
         };
-        if sum_notes.bounds_reconciled {
-            notes.mismatched_custom_buckets(pos, HistogramOp::Aggregate);
+        if warnings.bounds_reconciled {
+            annotations.info_mismatched_custom_buckets(pos, HistogramOp::Aggregate);
         }
-        if sum_notes.reset_collision {
-            notes.reset_collision(pos, HistogramOp::Aggregate);
+        if warnings.reset_collision {
+            annotations.warn_reset_collision(pos, HistogramOp::Aggregate);
         }
         column.histograms.push((*step, Arc::new(total)));
     }

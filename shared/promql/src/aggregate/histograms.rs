@@ -10,11 +10,11 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::exact::ExactSum;
-use crate::histogram::{self, dense, sparse};
+use crate::histogram::{self, build_spans, expand_spans};
 
 /// The bucket layout of a histogram. Histograms with equal layouts can be added bucket by bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Layout {
+struct BucketLayout {
     schema: i32,
     zero_threshold_bits: u64,
     custom_bits: Vec<u64>,
@@ -32,14 +32,14 @@ struct LayoutSum {
 /// An order-independent sum of native histograms.
 #[derive(Clone, Debug, Default)]
 pub struct HistogramSum {
-    layouts: BTreeMap<Layout, LayoutSum>,
+    layouts: BTreeMap<BucketLayout, LayoutSum>,
     /// A bit set of the counter reset hints of all added histograms.
     hints: u8,
 }
 
 /// Conditions found while summing histograms, which the caller reports as annotations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SumNotes {
+pub(crate) struct SumWarnings {
     /// The inputs had both `Reset` and `NotReset` hints.
     pub(crate) reset_collision: bool,
     /// The inputs had different custom bounds, which were reduced to their intersection.
@@ -53,7 +53,7 @@ fn hint_bit(hint: CounterResetHint) -> u8 {
 impl HistogramSum {
     pub(crate) fn add(&mut self, histogram: &FloatHistogram) {
         self.hints |= hint_bit(histogram.counter_reset_hint);
-        let layout = Layout {
+        let layout = BucketLayout {
             schema: histogram.schema,
             zero_threshold_bits: histogram.zero_threshold.to_bits(),
             custom_bits: histogram.custom_values.iter().map(|bound| bound.to_bits()).collect(),
@@ -62,26 +62,26 @@ impl HistogramSum {
         sum.count.add(histogram.count);
         sum.sum.add(histogram.sum);
         sum.zero.add(histogram.zero_count);
-        for (index, population) in sparse(&histogram.positive_spans, &histogram.positive_buckets) {
-            sum.positive.entry(index).or_default().add(population);
+        for (index, bucket_count) in expand_spans(&histogram.positive_spans, &histogram.positive_buckets) {
+            sum.positive.entry(index).or_default().add(bucket_count);
         }
-        for (index, population) in sparse(&histogram.negative_spans, &histogram.negative_buckets) {
-            sum.negative.entry(index).or_default().add(population);
+        for (index, bucket_count) in expand_spans(&histogram.negative_spans, &histogram.negative_buckets) {
+            sum.negative.entry(index).or_default().add(bucket_count);
         }
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.hints |= other.hints;
-        for (layout, theirs) in &other.layouts {
-            let own = self.layouts.entry(layout.clone()).or_default();
-            own.count.merge(&theirs.count);
-            own.sum.merge(&theirs.sum);
-            own.zero.merge(&theirs.zero);
-            for (index, population) in &theirs.positive {
-                own.positive.entry(*index).or_default().merge(population);
+        for (layout, source) in &other.layouts {
+            let target = self.layouts.entry(layout.clone()).or_default();
+            target.count.merge(&source.count);
+            target.sum.merge(&source.sum);
+            target.zero.merge(&source.zero);
+            for (index, bucket_count) in &source.positive {
+                target.positive.entry(*index).or_default().merge(bucket_count);
             }
-            for (index, population) in &theirs.negative {
-                own.negative.entry(*index).or_default().merge(population);
+            for (index, bucket_count) in &source.negative {
+                target.negative.entry(*index).or_default().merge(bucket_count);
             }
         }
     }
@@ -98,17 +98,20 @@ impl HistogramSum {
 
     /// Returns the sum divided by `count`; pass 1 for the plain sum. The histogram is `None` if the inputs
     /// mix exponential and custom buckets.
-    pub(crate) fn finish(&self, count: u64) -> (Option<FloatHistogram>, SumNotes) {
-        let both = hint_bit(CounterResetHint::Reset) | hint_bit(CounterResetHint::NotReset);
-        let mut notes = SumNotes { reset_collision: self.hints & both == both, bounds_reconciled: false };
+    pub(crate) fn finish(&self, count: u64) -> (Option<FloatHistogram>, SumWarnings) {
+        let conflicting_hints = hint_bit(CounterResetHint::Reset) | hint_bit(CounterResetHint::NotReset);
+        let mut warnings = SumWarnings {
+            reset_collision: self.hints & conflicting_hints == conflicting_hints,
+            bounds_reconciled: false,
+        };
         let mut total: Option<FloatHistogram> = None;
         for (layout, sum) in &self.layouts {
-            let next = layout_total(layout, sum, count);
+            let next = build_histogram(layout, sum, count);
             match &mut total {
                 None => total = Some(next),
                 Some(total) => match histogram::add(total, &next) {
-                    Ok(combined) => notes.bounds_reconciled |= combined.bounds_reconciled,
-                    Err(histogram::Incompatible) => return (None, notes),
+                    Ok(flags) => warnings.bounds_reconciled |= flags.bounds_reconciled,
+                    Err(histogram::IncompatibleSchemas) => return (None, warnings),
                 },
             }
         }
@@ -116,7 +119,7 @@ impl HistogramSum {
             total.counter_reset_hint = self.hint();
             histogram::compact(total);
         }
-        (total, notes)
+        (total, warnings)
     }
 
     pub(super) fn encode(&self, out: &mut Writer<'_>) {
@@ -132,21 +135,22 @@ impl HistogramSum {
             sum.zero.encode(out);
             for side in [&sum.positive, &sum.negative] {
                 out.u64(side.len() as u64);
-                for (index, population) in side {
+                for (index, bucket_count) in side {
                     out.i64(i64::from(*index));
-                    population.encode(out);
+                    bucket_count.encode(out);
                 }
             }
         }
     }
 
     pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let signed = |value: i64| {
-            i32::try_from(value).map_err(|_| CodecError::Invalid("number is longer than 32 bits"))
+        let to_i32 = |value: i64| {
+            i32::try_from(value)
+                .map_err(|_| CodecError::Invalid("histogram schema or bucket index does not fit in 32 bits"))
         };
         let mut out = Self { hints: input.u8()?, ..Self::default() };
         for _ in 0..input.count(17)? {
-            let schema = signed(input.i64()?)?;
+            let schema = to_i32(input.i64()?)?;
             if schema != tricord_model::CUSTOM_BUCKETS_SCHEMA && !(-4..=8).contains(&schema) {
                 return Err(CodecError::Invalid("unknown histogram schema"));
             }
@@ -163,23 +167,23 @@ impl HistogramSum {
             };
             for side in [&mut sum.positive, &mut sum.negative] {
                 for _ in 0..input.count(3)? {
-                    let index = signed(input.i64()?)?;
+                    let index = to_i32(input.i64()?)?;
                     side.insert(index, ExactSum::decode(input)?);
                 }
             }
-            out.layouts.insert(Layout { schema, zero_threshold_bits, custom_bits }, sum);
+            out.layouts.insert(BucketLayout { schema, zero_threshold_bits, custom_bits }, sum);
         }
         Ok(out)
     }
 }
 
-fn layout_total(layout: &Layout, sum: &LayoutSum, count: u64) -> FloatHistogram {
-    let side = |side: &BTreeMap<i32, ExactSum>| {
-        let values: Vec<(i32, f64)> = side.iter().map(|(index, sum)| (*index, sum.mean(count))).collect();
-        dense(&values)
+fn build_histogram(layout: &BucketLayout, sum: &LayoutSum, count: u64) -> FloatHistogram {
+    let finish_buckets = |sums: &BTreeMap<i32, ExactSum>| {
+        let values: Vec<(i32, f64)> = sums.iter().map(|(index, sum)| (*index, sum.mean(count))).collect();
+        build_spans(&values)
     };
-    let (positive_spans, positive_buckets) = side(&sum.positive);
-    let (negative_spans, negative_buckets) = side(&sum.negative);
+    let (positive_spans, positive_buckets) = finish_buckets(&sum.positive);
+    let (negative_spans, negative_buckets) = finish_buckets(&sum.negative);
     FloatHistogram {
         counter_reset_hint: CounterResetHint::Unknown,
         schema: layout.schema,
@@ -219,23 +223,23 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_order_gives_the_same_histogram(
+        fn sum_is_independent_of_merge_order(
             histograms in prop::collection::vec(any_histogram(), 1..12),
-            at in 0usize..12,
+            split_index in 0usize..12,
         ) {
-            let of = |histograms: &[FloatHistogram]| {
+            let sum_all = |histograms: &[FloatHistogram]| {
                 let mut sum = HistogramSum::default();
                 histograms.iter().for_each(|histogram| sum.add(histogram));
                 sum
             };
-            let whole = of(&histograms);
-            let (left, right) = histograms.split_at(at.min(histograms.len()));
-            let mut merged = of(right);
+            let unsplit = sum_all(&histograms);
+            let (left, right) = histograms.split_at(split_index.min(histograms.len()));
+            let mut merged = sum_all(right);
             let mut bytes = Vec::new();
-            of(left).encode(&mut Writer::new(&mut bytes));
+            sum_all(left).encode(&mut Writer::new(&mut bytes));
             merged.merge(&HistogramSum::decode(&mut Reader::new(&bytes)).unwrap());
-            prop_assert_eq!(whole.finish(1).0, merged.finish(1).0);
-            prop_assert_eq!(whole.finish(3).0, merged.finish(3).0);
+            prop_assert_eq!(unsplit.finish(1).0, merged.finish(1).0);
+            prop_assert_eq!(unsplit.finish(3).0, merged.finish(3).0);
         }
     }
 }

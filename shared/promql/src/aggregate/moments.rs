@@ -5,9 +5,9 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use super::exact::{ExactSum, two_product};
 
 /// Values of at least this magnitude (`2^450`) are stored individually, because their squares could overflow.
-const EXTREME: f64 = f64::from_bits((1023 + 450) << 52);
+const EXTREME_THRESHOLD: f64 = f64::from_bits((1023 + 450) << 52);
 /// Scales extreme values down so that their squares fit in an `f64`.
-const SCALE: f64 = f64::from_bits((1023 - 600) << 52);
+const EXTREME_SCALE_FACTOR: f64 = f64::from_bits((1023 - 600) << 52);
 
 /// The mergeable state for the variance and standard deviation of one group at one step.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,7 +16,7 @@ pub struct Moments {
     sum: ExactSum,
     squares: ExactSum,
     /// Values whose squares could overflow. These are rare.
-    #[expect(clippy::box_collection, reason = "there is a state per step, and nearly none has extremes")]
+    #[expect(clippy::box_collection, reason = "one state is stored per step, and extreme values are rare")]
     extremes: Option<Box<Vec<f64>>>,
 }
 
@@ -28,7 +28,7 @@ impl Moments {
     /// Adds a value.
     pub fn add(&mut self, value: f64) {
         self.count += 1;
-        if value.is_finite() && value.abs() >= EXTREME {
+        if value.is_finite() && value.abs() >= EXTREME_THRESHOLD {
             self.extremes.get_or_insert_default().push(value);
             return;
         }
@@ -52,11 +52,11 @@ impl Moments {
 
     /// Returns `(value, factor)` such that the population variance is `value * factor^2`.
     fn scaled_variance(&self) -> (f64, f64) {
-        if self.sum.is_special() {
+        if self.sum.has_non_finite() {
             return (f64::NAN, 1.0);
         }
         if let Some(extremes) = &self.extremes {
-            return (self.extreme_variance(extremes), 1.0 / SCALE);
+            return (self.extreme_variance(extremes), 1.0 / EXTREME_SCALE_FACTOR);
         }
         // Compute `count * squares - sum^2` exactly, and round only the result.
         let count = self.count as f64;
@@ -77,18 +77,21 @@ impl Moments {
     }
 
     fn extreme_variance(&self, extremes: &[f64]) -> f64 {
-        let mut sorted: Vec<f64> = extremes.iter().map(|value| value * SCALE).collect();
+        let mut sorted: Vec<f64> = extremes.iter().map(|value| value * EXTREME_SCALE_FACTOR).collect();
         sorted.sort_by(f64::total_cmp);
         let mut total = ExactSum::default();
         sorted.iter().for_each(|value| total.add_part(*value));
-        let rest = self.sum.value() * SCALE;
-        total.add_part(rest);
+        let ordinary_sum = self.sum.value() * EXTREME_SCALE_FACTOR;
+        total.add_part(ordinary_sum);
         let count = self.count as f64;
         let mean = total.value() / count;
         let mut squares = ExactSum::default();
         sorted.iter().for_each(|value| squares.add_part((value - mean) * (value - mean)));
-        let others = (self.count - sorted.len() as u64) as f64;
-        squares.add_part(self.squares.value() * SCALE * SCALE - 2.0 * mean * rest + others * mean * mean);
+        let ordinary_count = (self.count - sorted.len() as u64) as f64;
+        squares.add_part(
+            self.squares.value() * EXTREME_SCALE_FACTOR * EXTREME_SCALE_FACTOR - 2.0 * mean * ordinary_sum
+                + ordinary_count * mean * mean,
+        );
         squares.value().max(0.0) / count
     }
 
@@ -101,7 +104,7 @@ impl Moments {
 
     /// Returns the population standard deviation.
     #[must_use]
-    pub fn deviation(&self) -> f64 {
+    pub fn std_dev(&self) -> f64 {
         let (variance, factor) = self.scaled_variance();
         variance.sqrt() * factor
     }
@@ -127,11 +130,11 @@ impl Moments {
             squares: ExactSum::decode(input)?,
             extremes: None,
         };
-        let extremes = input.count(8)?;
-        if extremes as u64 > moments.count {
-            return Err(CodecError::Invalid("more extreme values than values"));
+        let extreme_count = input.count(8)?;
+        if extreme_count as u64 > moments.count {
+            return Err(CodecError::Invalid("variance state has more extreme values than its total count"));
         }
-        for _ in 0..extremes {
+        for _ in 0..extreme_count {
             moments.extremes.get_or_insert_default().push(input.f64()?);
         }
         Ok(moments)
@@ -144,31 +147,31 @@ mod tests {
 
     use super::*;
 
-    fn of(values: &[f64]) -> Moments {
+    fn moments_from(values: &[f64]) -> Moments {
         let mut moments = Moments::default();
         values.iter().for_each(|value| moments.add(*value));
         moments
     }
 
     #[test]
-    fn variance_keeps_its_digits_far_from_zero() {
-        assert_eq!(of(&[2.0, 4.0, 4.0, 4.0, 5.0, 5.0, 7.0, 9.0]).deviation(), 2.0);
-        assert_eq!(of(&[1e9 + 1.0, 1e9 + 3.0]).variance(), 1.0);
-        assert_eq!(of(&[0.1, 0.1, 0.1]).variance(), 0.0);
-        assert_eq!(of(&[1e300, 1e300]).variance(), 0.0);
-        assert!((of(&[1e300, 3e300]).deviation() / 1e300 - 1.0).abs() < 1e-12);
-        assert!(of(&[1.0, f64::INFINITY]).variance().is_nan());
+    fn variance_is_accurate_for_large_values() {
+        assert_eq!(moments_from(&[2.0, 4.0, 4.0, 4.0, 5.0, 5.0, 7.0, 9.0]).std_dev(), 2.0);
+        assert_eq!(moments_from(&[1e9 + 1.0, 1e9 + 3.0]).variance(), 1.0);
+        assert_eq!(moments_from(&[0.1, 0.1, 0.1]).variance(), 0.0);
+        assert_eq!(moments_from(&[1e300, 1e300]).variance(), 0.0);
+        assert!((moments_from(&[1e300, 3e300]).std_dev() / 1e300 - 1.0).abs() < 1e-12);
+        assert!(moments_from(&[1.0, f64::INFINITY]).variance().is_nan());
     }
 
     proptest! {
         #[test]
-        fn any_split_gives_the_same_bits(values in prop::collection::vec(any::<f64>(), 1..30), at in 0usize..30) {
-            let whole = of(&values);
-            let (left, right) = values.split_at(at.min(values.len()));
-            let mut merged = of(right);
-            merged.merge(&of(left));
-            prop_assert_eq!(whole.variance().to_bits(), merged.variance().to_bits());
-            prop_assert_eq!(whole.deviation().to_bits(), merged.deviation().to_bits());
+        fn variance_is_independent_of_merge_order(values in prop::collection::vec(any::<f64>(), 1..30), split_index in 0usize..30) {
+            let unsplit = moments_from(&values);
+            let (left, right) = values.split_at(split_index.min(values.len()));
+            let mut merged = moments_from(right);
+            merged.merge(&moments_from(left));
+            prop_assert_eq!(unsplit.variance().to_bits(), merged.variance().to_bits());
+            prop_assert_eq!(unsplit.std_dev().to_bits(), merged.std_dev().to_bits());
         }
     }
 }

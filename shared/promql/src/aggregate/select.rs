@@ -1,14 +1,14 @@
 //! Aggregations that select input series: `topk`, `bottomk`, `limitk` and `limit_ratio`.
 
 use tricord_model::Labels;
-use tricord_series::Ranking;
+use tricord_series::RankOrder;
 
 use crate::ast::AggregateOp;
-use crate::value::{ABSENT, Column, is_absent};
+use crate::value::{ABSENT, SeriesColumn, is_absent};
 
 /// Returns the order of values for `topk` or `bottomk`.
-fn ranking(op: AggregateOp) -> Ranking {
-    Ranking { descending: op == AggregateOp::Topk, signed_zeros: false }
+fn ranking(op: AggregateOp) -> RankOrder {
+    RankOrder { descending: op == AggregateOp::Topk, signed_zeros: false }
 }
 
 /// Hashes a label set to a position between 0 and 1, for `limit_ratio`.
@@ -16,24 +16,28 @@ fn ratio_position(labels: &Labels) -> f64 {
     ((labels.fingerprint() >> 64) as u64) as f64 / u64::MAX as f64
 }
 
-fn within_ratio(ratio: f64, position: f64) -> bool {
+fn is_within_ratio(ratio: f64, position: f64) -> bool {
     let ratio = ratio.clamp(-1.0, 1.0);
     (ratio >= 0.0 && position < ratio) || (ratio < 0.0 && position >= 1.0 + ratio)
 }
 
 /// Converts the parameter `k` to a number of series.
-fn wanted(param: f64) -> usize {
+fn series_limit(param: f64) -> usize {
     if param >= 1.0 { param.min(u32::MAX.into()) as usize } else { 0 }
 }
 
 /// Selects the series of one group at each step and clears all other values. Returns the series that still
 /// have a value, sorted by labels.
-pub(crate) fn keep_ranked(op: AggregateOp, mut columns: Vec<Column>, params: &[f64]) -> Vec<Column> {
+pub(crate) fn select_series(
+    op: AggregateOp,
+    mut columns: Vec<SeriesColumn>,
+    params: &[f64],
+) -> Vec<SeriesColumn> {
     columns.sort_by(|a, b| a.labels.cmp(&b.labels));
     if op == AggregateOp::LimitRatio {
         for column in &mut columns {
             let position = ratio_position(&column.labels);
-            keep_steps(column, |step| within_ratio(params[step], position));
+            retain_steps(column, |step| is_within_ratio(params[step], position));
         }
         columns.retain(|column| !column.is_empty());
         return columns;
@@ -41,32 +45,32 @@ pub(crate) fn keep_ranked(op: AggregateOp, mut columns: Vec<Column>, params: &[f
     let mut chosen: Vec<Vec<bool>> = columns.iter().map(|column| vec![false; column.floats.len()]).collect();
     let mut candidates: Vec<(usize, f64)> = Vec::new();
     for (step, param) in params.iter().enumerate() {
-        let wanted = wanted(*param);
+        let limit = series_limit(*param);
         candidates.clear();
-        for (at, column) in columns.iter().enumerate() {
+        for (index, column) in columns.iter().enumerate() {
             let value = column.floats[step];
             if !is_absent(value) {
-                candidates.push((at, value));
+                candidates.push((index, value));
             } else if op == AggregateOp::Limitk && column.histogram_at(step).is_some() {
-                candidates.push((at, 0.0));
+                candidates.push((index, 0.0));
             }
         }
         let selected = if op == AggregateOp::Limitk {
-            &candidates[..wanted.min(candidates.len())]
+            &candidates[..limit.min(candidates.len())]
         } else {
             // Columns are sorted by labels, so a tie goes to the smaller label set.
-            ranking(op).split_top_k(&mut candidates, wanted, |(_, value)| *value, |a, b| a.0.cmp(&b.0)).0
+            ranking(op).split_top_k(&mut candidates, limit, |(_, value)| *value, |a, b| a.0.cmp(&b.0)).0
         };
-        selected.iter().for_each(|(at, _)| chosen[*at][step] = true);
+        selected.iter().for_each(|(index, _)| chosen[*index][step] = true);
     }
     for (column, chosen) in columns.iter_mut().zip(&chosen) {
-        keep_steps(column, |step| chosen[step]);
+        retain_steps(column, |step| chosen[step]);
     }
     columns.retain(|column| !column.is_empty());
     columns
 }
 
-fn keep_steps(column: &mut Column, keep: impl Fn(usize) -> bool) {
+fn retain_steps(column: &mut SeriesColumn, keep: impl Fn(usize) -> bool) {
     for (step, value) in column.floats.iter_mut().enumerate() {
         if !keep(step) {
             *value = ABSENT;
@@ -76,8 +80,8 @@ fn keep_steps(column: &mut Column, keep: impl Fn(usize) -> bool) {
 }
 
 /// Sorts one group of an instant `topk` or `bottomk` by value, then by labels.
-pub(super) fn sort_instant(op: AggregateOp, columns: &mut [Column]) {
-    let value = |column: &Column| column.floats.first().copied().unwrap_or(f64::NAN);
+pub(super) fn sort_instant(op: AggregateOp, columns: &mut [SeriesColumn]) {
+    let value = |column: &SeriesColumn| column.floats.first().copied().unwrap_or(f64::NAN);
     columns.sort_by(|a, b| ranking(op).compare(value(a), value(b)).then_with(|| a.labels.cmp(&b.labels)));
 }
 
@@ -85,28 +89,28 @@ pub(super) fn sort_instant(op: AggregateOp, columns: &mut [Column]) {
 mod tests {
     use super::*;
 
-    fn column(name: &str, floats: &[f64]) -> Column {
+    fn column(name: &str, floats: &[f64]) -> SeriesColumn {
         let labels = Labels::from_pairs([("n", name)]);
-        Column { labels, drop_name: false, floats: floats.to_vec(), histograms: vec![] }
+        SeriesColumn { labels, drop_name: false, floats: floats.to_vec(), histograms: vec![] }
     }
 
     #[test]
-    fn ties_go_to_the_lesser_labels_and_nan_comes_last() {
+    fn topk_breaks_ties_by_labels_and_ranks_nan_last() {
         let columns =
             vec![column("c", &[1.0, f64::NAN]), column("b", &[1.0, 2.0]), column("a", &[0.0, f64::NAN])];
-        let kept = keep_ranked(AggregateOp::Topk, columns, &[1.0, 2.0]);
-        let names: Vec<_> = kept.iter().map(|column| column.labels.get("n").unwrap_or("")).collect();
+        let selected = select_series(AggregateOp::Topk, columns, &[1.0, 2.0]);
+        let names: Vec<_> = selected.iter().map(|column| column.labels.get("n").unwrap_or("")).collect();
         assert_eq!(names, ["a", "b"]);
-        assert!(is_absent(kept[0].floats[0]) && kept[0].floats[1].is_nan());
-        assert_eq!(kept[1].floats, [1.0, 2.0]);
+        assert!(is_absent(selected[0].floats[0]) && selected[0].floats[1].is_nan());
+        assert_eq!(selected[1].floats, [1.0, 2.0]);
     }
 
     #[test]
-    fn a_ratio_and_its_complement_share_all_series() {
+    fn ratio_and_its_complement_cover_all_series() {
         let columns: Vec<_> = (0..50).map(|i| column(&i.to_string(), &[1.0])).collect();
-        let some = keep_ranked(AggregateOp::LimitRatio, columns.clone(), &[0.3]).len();
-        let others = keep_ranked(AggregateOp::LimitRatio, columns, &[-0.7]).len();
-        assert_eq!(some + others, 50);
-        assert!((5..25).contains(&some), "{some}");
+        let selected = select_series(AggregateOp::LimitRatio, columns.clone(), &[0.3]).len();
+        let complement = select_series(AggregateOp::LimitRatio, columns, &[-0.7]).len();
+        assert_eq!(selected + complement, 50);
+        assert!((5..25).contains(&selected), "{selected}");
     }
 }

@@ -47,7 +47,7 @@ pub struct PartialSpec {
 impl PartialSpec {
     /// Returns the spec of an aggregation, or `None` if it has a parameter that is not a literal.
     #[must_use]
-    pub fn of(aggregate: &Aggregate) -> Option<Self> {
+    pub fn from_aggregate(aggregate: &Aggregate) -> Option<Self> {
         let param = match aggregate.param.as_ref().map(|param| &param.without_parens().kind) {
             None => AggregateParam::None,
             Some(ExprKind::Number(number)) => AggregateParam::Constant(number.value),
@@ -61,10 +61,10 @@ impl PartialSpec {
     /// [`Expr::number_nodes`](crate::ast::Expr::number_nodes), and no enclosing parentheses. The aggregation
     /// gets the next number, and its parameter the number after that.
     #[must_use]
-    pub fn numbered(op: AggregateOp, grouping: Grouping, param: AggregateParam, nodes: u32) -> Self {
-        let at = |number: u32| Pos { start: number, end: number };
-        let (pos, param_pos) = (at(nodes), at(nodes + 1));
-        Self { op, grouping, param, pos, expr_pos: at(nodes.saturating_sub(1)), param_pos }
+    pub fn with_node_numbers(op: AggregateOp, grouping: Grouping, param: AggregateParam, nodes: u32) -> Self {
+        let node_pos = |number: u32| Pos { start: number, end: number };
+        let (pos, param_pos) = (node_pos(nodes), node_pos(nodes + 1));
+        Self { op, grouping, param, pos, expr_pos: node_pos(nodes.saturating_sub(1)), param_pos }
     }
 
     pub(crate) fn with_param(aggregate: &Aggregate, pos: Pos, param: AggregateParam) -> Self {

@@ -9,7 +9,7 @@ use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
 use super::sums::ColumnSums;
 use super::{HistogramSum, Moments};
 use crate::ast::{AggregateOp, Grouping};
-use crate::value::{ABSENT, Column, is_absent};
+use crate::value::{ABSENT, SeriesColumn, is_absent};
 
 /// The partial aggregation state of one group of series.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct StateError;
 #[derive(Clone, Debug)]
 pub(crate) enum StepStates {
     /// `sum` and `avg`.
-    Sum(Sums),
+    Sum(SumState),
     /// `count` and `count_values`.
     Count(Vec<u64>),
     /// `min`, `max` and `group`: a value or [`ABSENT`].
@@ -44,25 +44,25 @@ pub(crate) enum StepStates {
     Values(Vec<Vec<f64>>),
     /// `topk`, `bottomk`, `limitk` and `limit_ratio`: the series, with values only at the steps where they
     /// are selected.
-    Series(Vec<Column>),
+    Series(Vec<SeriesColumn>),
 }
 
 /// The state of `sum` and `avg`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sums {
+pub(crate) struct SumState {
     pub(crate) floats: ColumnSums,
     /// Histogram sums for the steps that have histograms, sorted by step.
     pub(crate) histograms: Vec<(u32, HistogramSum)>,
 }
 
-impl Sums {
+impl SumState {
     fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let floats = ColumnSums::decode(input)?;
         let mut histograms: Vec<(u32, HistogramSum)> = Vec::new();
         for _ in 0..input.count(2)? {
             let step = input.u32()?;
             if step as usize >= floats.len() || histograms.last().is_some_and(|(last, _)| *last >= step) {
-                return Err(CodecError::Invalid("steps are not ascending"));
+                return Err(CodecError::Invalid("histogram steps are out of order or out of range"));
             }
             histograms.push((step, HistogramSum::decode(input)?));
         }
@@ -70,39 +70,34 @@ impl Sums {
     }
 
     fn histogram_at(&mut self, step: u32) -> &mut HistogramSum {
-        let at = match self.histograms.binary_search_by_key(&step, |(at, _)| *at) {
-            Ok(at) => at,
-            Err(at) => {
-                self.histograms.insert(at, (step, HistogramSum::default()));
-                at
+        let index = match self.histograms.binary_search_by_key(&step, |(key, _)| *key) {
+            Ok(index) => index,
+            Err(index) => {
+                self.histograms.insert(index, (step, HistogramSum::default()));
+                index
             }
         };
-        &mut self.histograms[at].1
+        &mut self.histograms[index].1
     }
 }
 
 /// Returns the labels of the group that a series belongs to.
 pub(crate) fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
-    let named = |name: &str| grouping.labels.iter().any(|label| label == name);
+    let is_listed = |name: &str| grouping.labels.iter().any(|label| label == name);
     match grouping.without {
-        true => labels.filtered(|name| name != METRIC_NAME && !named(name)),
-        false => labels.filtered(named),
+        true => labels.filtered(|name| name != METRIC_NAME && !is_listed(name)),
+        false => labels.filtered(is_listed),
     }
 }
 
 /// Returns the group labels for `count_values`, which stores the sample `value` in `label`.
-pub(crate) fn group_labels_of_value(
-    labels: &Labels,
-    grouping: &Grouping,
-    label: &str,
-    value: &str,
-) -> Labels {
+pub(crate) fn count_values_labels(labels: &Labels, grouping: &Grouping, label: &str, value: &str) -> Labels {
     let mut builder = labels.to_builder();
     builder.set(label, value);
-    let named = |name: &str| grouping.labels.iter().any(|label| label == name);
+    let is_listed = |name: &str| grouping.labels.iter().any(|label| label == name);
     match grouping.without {
-        true => builder.finish().filtered(|name| name != METRIC_NAME && !named(name)),
-        false => builder.finish().filtered(|name| name == label || named(name)),
+        true => builder.finish().filtered(|name| name != METRIC_NAME && !is_listed(name)),
+        false => builder.finish().filtered(|name| name == label || is_listed(name)),
     }
 }
 
@@ -110,7 +105,7 @@ impl StepStates {
     pub(crate) fn new(op: AggregateOp, steps: usize) -> Self {
         match op {
             AggregateOp::Sum | AggregateOp::Avg => {
-                Self::Sum(Sums { floats: ColumnSums::new(steps), histograms: vec![] })
+                Self::Sum(SumState { floats: ColumnSums::new(steps), histograms: vec![] })
             }
             AggregateOp::Count | AggregateOp::CountValues => Self::Count(vec![0; steps]),
             AggregateOp::Min | AggregateOp::Max | AggregateOp::Group => Self::Value(vec![ABSENT; steps]),
@@ -123,7 +118,7 @@ impl StepStates {
     }
 
     /// Returns whether this is a valid state for `op` on a grid with `steps` steps.
-    pub(crate) fn fits(&self, op: AggregateOp, steps: usize) -> bool {
+    pub(crate) fn is_compatible(&self, op: AggregateOp, steps: usize) -> bool {
         let same_kind = std::mem::discriminant(self) == std::mem::discriminant(&Self::new(op, 0));
         same_kind
             && match self {
@@ -148,7 +143,7 @@ impl StepStates {
         match self {
             Self::Sum(sums) => sums.floats.add(step, value),
             Self::Count(counts) => counts[step] += 1,
-            Self::Value(values) => values[step] = extreme(op, values[step], value),
+            Self::Value(values) => values[step] = pick_extreme(op, values[step], value),
             Self::Moments(moments) => moments[step].add(value),
             Self::Values(values) => values[step].push(value),
             Self::Series(_) => {}
@@ -196,26 +191,26 @@ impl StepStates {
 
     fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateError> {
         match (self, other) {
-            (Self::Sum(own), Self::Sum(theirs)) if own.floats.len() == theirs.floats.len() => {
-                own.floats.merge(&theirs.floats);
-                theirs.histograms.iter().for_each(|(step, sum)| own.histogram_at(*step).merge(sum));
+            (Self::Sum(target), Self::Sum(source)) if target.floats.len() == source.floats.len() => {
+                target.floats.merge(&source.floats);
+                source.histograms.iter().for_each(|(step, sum)| target.histogram_at(*step).merge(sum));
             }
-            (Self::Count(own), Self::Count(theirs)) if own.len() == theirs.len() => {
-                own.iter_mut().zip(theirs).for_each(|(a, b)| *a += b);
+            (Self::Count(target), Self::Count(source)) if target.len() == source.len() => {
+                target.iter_mut().zip(source).for_each(|(a, b)| *a += b);
             }
-            (Self::Value(own), Self::Value(theirs)) if own.len() == theirs.len() => {
-                for (a, b) in own.iter_mut().zip(theirs).filter(|(_, b)| !is_absent(*b)) {
-                    *a = extreme(op, *a, b);
+            (Self::Value(target), Self::Value(source)) if target.len() == source.len() => {
+                for (a, b) in target.iter_mut().zip(source).filter(|(_, b)| !is_absent(*b)) {
+                    *a = pick_extreme(op, *a, b);
                 }
             }
-            (Self::Moments(own), Self::Moments(theirs)) if own.len() == theirs.len() => {
-                own.iter_mut().zip(&theirs).for_each(|(a, b)| a.merge(b));
+            (Self::Moments(target), Self::Moments(source)) if target.len() == source.len() => {
+                target.iter_mut().zip(&source).for_each(|(a, b)| a.merge(b));
             }
-            (Self::Values(own), Self::Values(theirs)) if own.len() == theirs.len() => {
-                own.iter_mut().zip(theirs).for_each(|(a, b)| a.extend(b));
+            (Self::Values(target), Self::Values(source)) if target.len() == source.len() => {
+                target.iter_mut().zip(source).for_each(|(a, b)| a.extend(b));
             }
             // The final selection runs later, over the candidates from all nodes.
-            (Self::Series(own), Self::Series(theirs)) => own.extend(theirs),
+            (Self::Series(target), Self::Series(source)) => target.extend(source),
             _ => return Err(StateError),
         }
         Ok(())
@@ -224,7 +219,7 @@ impl StepStates {
 
 /// Returns the value that `min` or `max` keeps, or 1 for `group`. Any number wins over NaN, and -0 is less
 /// than +0.
-fn extreme(op: AggregateOp, old: f64, new: f64) -> f64 {
+fn pick_extreme(op: AggregateOp, old: f64, new: f64) -> f64 {
     if op == AggregateOp::Group {
         return 1.0;
     }
@@ -235,8 +230,8 @@ fn extreme(op: AggregateOp, old: f64, new: f64) -> f64 {
         return new;
     }
     let order = new.total_cmp(&old);
-    let better = if op == AggregateOp::Max { order.is_gt() } else { order.is_lt() };
-    if better { new } else { old }
+    let is_better = if op == AggregateOp::Max { order.is_gt() } else { order.is_lt() };
+    if is_better { new } else { old }
 }
 
 impl GroupState {
@@ -244,8 +239,8 @@ impl GroupState {
         Self { labels, drop_name: false, histogram_name: None, steps: StepStates::new(op, steps) }
     }
 
-    pub(crate) fn note_histogram(&mut self, name: &str) {
-        if self.histogram_name.as_ref().is_none_or(|known| name < known.as_str()) {
+    pub(crate) fn record_histogram_name(&mut self, name: &str) {
+        if self.histogram_name.as_ref().is_none_or(|current| name < current.as_str()) {
             self.histogram_name = Some(name.to_owned());
         }
     }
@@ -257,7 +252,7 @@ impl GroupState {
     pub fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateError> {
         self.drop_name |= other.drop_name;
         if let Some(name) = &other.histogram_name {
-            self.note_histogram(name);
+            self.record_histogram_name(name);
         }
         self.steps.merge(op, other.steps)
     }
@@ -270,7 +265,7 @@ impl GroupState {
         op: AggregateOp,
         parts: impl IntoIterator<Item = Vec<Self>>,
     ) -> Result<Vec<Self>, StateError> {
-        let mut merged = MergedGroups::of_distinct(op, vec![]);
+        let mut merged = MergedGroups::from_distinct(op, vec![]);
         parts.into_iter().try_for_each(|part| merged.add(part))?;
         Ok(merged.finish())
     }
@@ -345,7 +340,7 @@ pub struct MergedGroups {
 impl MergedGroups {
     /// Starts with the groups of one partial result. Their label sets must be distinct.
     #[must_use]
-    pub fn of_distinct(op: AggregateOp, groups: Vec<GroupState>) -> Self {
+    pub fn from_distinct(op: AggregateOp, groups: Vec<GroupState>) -> Self {
         Self { op, groups: groups.into_iter().map(|group| (group.labels.clone(), group)).collect() }
     }
 
@@ -375,23 +370,23 @@ impl MergedGroups {
 fn decode_steps(input: &mut Reader<'_>) -> Result<StepStates, CodecError> {
     let kind = input.u8()?;
     if kind == 0 {
-        return Ok(StepStates::Sum(Sums::decode(input)?));
+        return Ok(StepStates::Sum(SumState::decode(input)?));
     }
     let steps = input.count(1)?;
-    let each = 0..steps;
+    let step_range = 0..steps;
     Ok(match kind {
-        1 => StepStates::Count(each.map(|_| input.u64()).collect::<Result<_, _>>()?),
+        1 => StepStates::Count(step_range.map(|_| input.u64()).collect::<Result<_, _>>()?),
         2 => StepStates::Value(input.f64s(steps)?),
-        3 => StepStates::Moments(each.map(|_| Moments::decode(input)).collect::<Result<_, _>>()?),
+        3 => StepStates::Moments(step_range.map(|_| Moments::decode(input)).collect::<Result<_, _>>()?),
         4 => {
             let mut values = Vec::with_capacity(steps);
-            for _ in each {
+            for _ in step_range {
                 let count = input.count(8)?;
                 values.push(input.f64s(count)?);
             }
             StepStates::Values(values)
         }
-        5 => StepStates::Series(each.map(|_| Column::decode(input)).collect::<Result<_, _>>()?),
+        5 => StepStates::Series(step_range.map(|_| SeriesColumn::decode(input)).collect::<Result<_, _>>()?),
         _ => return Err(CodecError::Invalid("unknown kind of aggregation state")),
     })
 }

@@ -20,15 +20,15 @@ pub(crate) struct ColumnSums {
     middle: Vec<f64>,
     low: Vec<f64>,
     /// The [`ExactSum`] flags for the values in the accumulators.
-    kinds: Vec<u8>,
+    flags: Vec<u8>,
     /// The number of floats and histograms added at each step.
     pub(crate) counts: Vec<u64>,
     /// Special values and rounding errors that the accumulators cannot hold, by step.
-    rest: BTreeMap<u32, ExactSum>,
+    residuals: BTreeMap<u32, ExactSum>,
 }
 
 /// The number of steps processed per chunk, so that their rounding errors fit in a stack buffer.
-const CHUNK: usize = 64;
+const CHUNK_STEPS: usize = 64;
 
 impl ColumnSums {
     pub(crate) fn new(steps: usize) -> Self {
@@ -36,9 +36,9 @@ impl ColumnSums {
             high: vec![0.0; steps],
             middle: vec![0.0; steps],
             low: vec![0.0; steps],
-            kinds: vec![0; steps],
+            flags: vec![0; steps],
             counts: vec![0; steps],
-            rest: BTreeMap::new(),
+            residuals: BTreeMap::new(),
         }
     }
 
@@ -56,9 +56,9 @@ impl ColumnSums {
             return;
         }
         self.add_ordinary(floats);
-        for ((kinds, count), value) in self.kinds.iter_mut().zip(&mut self.counts).zip(floats) {
+        for ((flags, count), value) in self.flags.iter_mut().zip(&mut self.counts).zip(floats) {
             let present = !is_absent(*value);
-            *kinds |= ExactSum::ORDINARY * u8::from(present);
+            *flags |= ExactSum::ORDINARY_FLAGS * u8::from(present);
             *count += u64::from(present);
         }
     }
@@ -67,53 +67,56 @@ impl ColumnSums {
     pub(crate) fn add(&mut self, step: usize, value: f64) {
         self.counts[step] += 1;
         if ExactSum::is_ordinary(value) {
-            self.kinds[step] |= ExactSum::ORDINARY;
+            self.flags[step] |= ExactSum::ORDINARY_FLAGS;
             let (high, error) = two_sum(self.high[step], value);
             let (middle, error) = two_sum(self.middle[step], error);
             let (low, error) = two_sum(self.low[step], error);
             (self.high[step], self.middle[step], self.low[step]) = (high, middle, low);
             if error != 0.0 {
-                self.rest_at(step).add(error);
+                self.residual_at(step).add(error);
             }
         } else {
-            self.rest_at(step).add(value);
+            self.residual_at(step).add(value);
         }
     }
 
-    fn rest_at(&mut self, step: usize) -> &mut ExactSum {
-        self.rest.entry(step as u32).or_default()
+    fn residual_at(&mut self, step: usize) -> &mut ExactSum {
+        self.residuals.entry(step as u32).or_default()
     }
 
     /// Adds one float per step to the accumulators. Each must be absent, an ordinary value, or a sum or
     /// rounding error of ordinary values.
     fn add_ordinary(&mut self, floats: &[f64]) {
-        let mut errors = [0.0; CHUNK];
-        let sums =
-            self.high.chunks_mut(CHUNK).zip(self.middle.chunks_mut(CHUNK)).zip(self.low.chunks_mut(CHUNK));
-        let mut lost = Vec::new();
-        for (chunk, (((high, middle), low), floats)) in sums.zip(floats.chunks(CHUNK)).enumerate() {
+        let mut errors = [0.0; CHUNK_STEPS];
+        let sums = self
+            .high
+            .chunks_mut(CHUNK_STEPS)
+            .zip(self.middle.chunks_mut(CHUNK_STEPS))
+            .zip(self.low.chunks_mut(CHUNK_STEPS));
+        let mut residual_errors = Vec::new();
+        for (chunk, (((high, middle), low), floats)) in sums.zip(floats.chunks(CHUNK_STEPS)).enumerate() {
             // Slices of equal length let the compiler remove the bounds checks.
             let len = floats.len();
             let (high, middle, low) = (&mut high[..len], &mut middle[..len], &mut low[..len]);
             let errors = &mut errors[..len];
-            for at in 0..len {
-                let value = if is_absent(floats[at]) { 0.0 } else { floats[at] };
-                let (sum, error) = two_sum(high[at], value);
-                high[at] = sum;
-                let (sum, error) = two_sum(middle[at], error);
-                middle[at] = sum;
-                errors[at] = error;
+            for i in 0..len {
+                let value = if is_absent(floats[i]) { 0.0 } else { floats[i] };
+                let (sum, error) = two_sum(high[i], value);
+                high[i] = sum;
+                let (sum, error) = two_sum(middle[i], error);
+                middle[i] = sum;
+                errors[i] = error;
             }
             // Two accumulators are usually enough for values of similar magnitude.
             if errors.iter().fold(false, |any, error| any | (*error != 0.0)) {
-                for at in 0..len {
-                    (low[at], errors[at]) = two_sum(low[at], errors[at]);
+                for i in 0..len {
+                    (low[i], errors[i]) = two_sum(low[i], errors[i]);
                 }
-                let found = errors.iter().enumerate().filter(|(_, error)| **error != 0.0);
-                lost.extend(found.map(|(at, error)| (chunk * CHUNK + at, *error)));
+                let nonzero = errors.iter().enumerate().filter(|(_, error)| **error != 0.0);
+                residual_errors.extend(nonzero.map(|(i, error)| (chunk * CHUNK_STEPS + i, *error)));
             }
         }
-        lost.into_iter().for_each(|(step, error)| self.rest_at(step).add_part(error));
+        residual_errors.into_iter().for_each(|(step, error)| self.residual_at(step).add_part(error));
     }
 
     /// Merges sums that were computed on the same grid.
@@ -121,17 +124,17 @@ impl ColumnSums {
         self.add_ordinary(&other.high);
         self.add_ordinary(&other.middle);
         self.add_ordinary(&other.low);
-        self.kinds.iter_mut().zip(&other.kinds).for_each(|(own, theirs)| *own |= theirs);
-        self.counts.iter_mut().zip(&other.counts).for_each(|(own, theirs)| *own += theirs);
-        other.rest.iter().for_each(|(step, sum)| self.rest_at(*step as usize).merge(sum));
+        self.flags.iter_mut().zip(&other.flags).for_each(|(target, source)| *target |= source);
+        self.counts.iter_mut().zip(&other.counts).for_each(|(target, source)| *target += source);
+        other.residuals.iter().for_each(|(step, sum)| self.residual_at(*step as usize).merge(sum));
     }
 
     /// Returns the exact sum of the floats at `step`.
     pub(crate) fn sum(&self, step: usize) -> ExactSum {
         let parts = [self.low[step], self.middle[step], self.high[step]];
-        let mut sum = ExactSum::of_parts(self.kinds[step], parts);
-        if let Some(rest) = self.rest.get(&(step as u32)) {
-            sum.merge(rest);
+        let mut sum = ExactSum::from_parts(self.flags[step], parts);
+        if let Some(residual) = self.residuals.get(&(step as u32)) {
+            sum.merge(residual);
         }
         sum
     }
@@ -139,21 +142,23 @@ impl ColumnSums {
     /// Returns [`ColumnSums::sum`], rounded. The sum usually consists of only two floats, so a single
     /// addition rounds it correctly.
     pub(crate) fn value(&self, step: usize) -> f64 {
-        let are_two = self.low[step] == 0.0 && self.rest.is_empty() && self.kinds[step] == ExactSum::ORDINARY;
+        let is_two_floats = self.low[step] == 0.0
+            && self.residuals.is_empty()
+            && self.flags[step] == ExactSum::ORDINARY_FLAGS;
         // Adding 0.0 turns a negative zero into a positive zero.
-        if are_two { self.high[step] + self.middle[step] + 0.0 } else { self.sum(step).value() }
+        if is_two_floats { self.high[step] + self.middle[step] + 0.0 } else { self.sum(step).value() }
     }
 
     /// Returns whether no float has been added at `step`.
     pub(crate) fn is_empty_at(&self, step: usize) -> bool {
-        self.kinds[step] == 0 && !self.rest.contains_key(&(step as u32))
+        self.flags[step] == 0 && !self.residuals.contains_key(&(step as u32))
     }
 
     /// Appends the encoded sums to `out`.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.len() as u64);
         self.counts.iter().for_each(|count| out.u64(*count));
-        out.raw(&self.kinds);
+        out.raw(&self.flags);
         out.f64s(&self.high);
         // Omit accumulators that are all zero. Sums of integers use only `high`.
         for sums in [&self.middle, &self.low] {
@@ -163,8 +168,8 @@ impl ColumnSums {
                 out.f64s(sums);
             }
         }
-        out.u64(self.rest.len() as u64);
-        for (step, sum) in &self.rest {
+        out.u64(self.residuals.len() as u64);
+        for (step, sum) in &self.residuals {
             out.u64(u64::from(*step));
             sum.encode(out);
         }
@@ -177,33 +182,33 @@ impl ColumnSums {
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let steps = input.count(10)?;
         let counts = (0..steps).map(|_| input.u64()).collect::<Result<_, _>>()?;
-        let kinds = input.raw(steps)?.to_vec();
-        let high = sums(input, steps)?;
-        let optional = |input: &mut Reader<'_>| match input.u8()? {
+        let flags = input.raw(steps)?.to_vec();
+        let high = decode_sums(input, steps)?;
+        let decode_optional = |input: &mut Reader<'_>| match input.u8()? {
             0 => Ok(vec![0.0; steps]),
-            _ => sums(input, steps),
+            _ => decode_sums(input, steps),
         };
-        let (middle, low) = (optional(input)?, optional(input)?);
-        let mut rest = BTreeMap::new();
+        let (middle, low) = (decode_optional(input)?, decode_optional(input)?);
+        let mut residuals = BTreeMap::new();
         for _ in 0..input.count(2)? {
             let step = input.u32()?;
             if step as usize >= steps {
-                return Err(CodecError::Invalid("a sum lies outside its grid"));
+                return Err(CodecError::Invalid("step index of a sum is out of range"));
             }
-            rest.insert(step, ExactSum::decode(input)?);
+            residuals.insert(step, ExactSum::decode(input)?);
         }
-        if kinds.iter().any(|kinds| *kinds & !ExactSum::ORDINARY != 0) {
-            return Err(CodecError::Invalid("unknown kind of summand"));
+        if flags.iter().any(|flags| *flags & !ExactSum::ORDINARY_FLAGS != 0) {
+            return Err(CodecError::Invalid("sum has unknown flags"));
         }
-        Ok(Self { high, middle, low, kinds, counts, rest })
+        Ok(Self { high, middle, low, flags, counts, residuals })
     }
 }
 
-fn sums(input: &mut Reader<'_>, steps: usize) -> Result<Vec<f64>, CodecError> {
+fn decode_sums(input: &mut Reader<'_>, steps: usize) -> Result<Vec<f64>, CodecError> {
     let sums = input.f64s(steps)?;
-    match sums.iter().all(|sum| ExactSum::is_part(*sum)) {
+    match sums.iter().all(|sum| ExactSum::is_valid_part(*sum)) {
         true => Ok(sums),
-        false => Err(CodecError::Invalid("part of a sum is out of range")),
+        false => Err(CodecError::Invalid("exact sum has a component that is out of range")),
     }
 }
 
@@ -235,14 +240,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn columns_add_up_as_single_sums_do(
+        fn column_sums_match_exact_sums(
             series in prop::collection::vec((prop::collection::vec(any_float(), 70), 0usize..3), 1..12),
         ) {
-            let mut single = vec![ExactSum::default(); 70];
+            let mut expected = vec![ExactSum::default(); 70];
             let mut parts = vec![ColumnSums::new(70); 3];
             for (floats, part) in &series {
                 parts[*part].add_column(floats);
-                for (sum, value) in single.iter_mut().zip(floats).filter(|(_, value)| !is_absent(**value)) {
+                for (sum, value) in expected.iter_mut().zip(floats).filter(|(_, value)| !is_absent(**value)) {
                     sum.add(*value);
                 }
             }
@@ -250,11 +255,11 @@ mod tests {
             for part in parts.iter().rev() {
                 let mut bytes = Vec::new();
                 part.encode(&mut Writer::new(&mut bytes));
-                let back = ColumnSums::decode(&mut Reader::new(&bytes)).unwrap();
-                prop_assert_eq!(part, &back);
-                merged.merge(&back);
+                let decoded = ColumnSums::decode(&mut Reader::new(&bytes)).unwrap();
+                prop_assert_eq!(part, &decoded);
+                merged.merge(&decoded);
             }
-            for (step, sum) in single.iter().enumerate() {
+            for (step, sum) in expected.iter().enumerate() {
                 prop_assert_eq!(merged.is_empty_at(step), sum.is_empty());
                 prop_assert_eq!(bits(&merged.sum(step), 3), bits(sum, 3));
                 prop_assert_eq!(merged.value(step).to_bits(), sum.value().to_bits());
@@ -264,7 +269,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_an_error_or_sums_but_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decoding_random_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             if let Ok(sums) = ColumnSums::decode(&mut Reader::new(&bytes)) {
                 prop_assert!((0..sums.len()).all(|step| sums.sum(step).mean(1).to_bits() < u64::MAX));
             }

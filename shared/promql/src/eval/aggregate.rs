@@ -5,18 +5,23 @@ use std::collections::HashMap;
 
 use tricord_model::Labels;
 
-use super::count_values::mostly_empty;
+use super::count_values::is_sparse;
 use super::{EvalError, Evaluator, Result, string_arg};
 use crate::aggregate::{
-    AggregateParam, GroupState, PartialSpec, StepStates, finish_groups, group_labels, keep_ranked,
+    AggregateParam, GroupState, PartialSpec, StepStates, finish_groups, group_labels, select_series,
 };
 use crate::ast::{Aggregate, AggregateOp, Expr, ExprKind, Pos};
-use crate::value::{Column, Grid, QueryValue};
+use crate::value::{EvalGrid, QueryValue, SeriesColumn};
 
-type Groups = HashMap<Labels, GroupState, foldhash::fast::RandomState>;
+type GroupMap = HashMap<Labels, GroupState, foldhash::fast::RandomState>;
 
 impl Evaluator<'_> {
-    pub(super) fn aggregate(&mut self, aggregate: &Aggregate, pos: Pos, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_aggregate(
+        &mut self,
+        aggregate: &Aggregate,
+        pos: Pos,
+        grid: EvalGrid,
+    ) -> Result<QueryValue> {
         let param = match &aggregate.param {
             None => AggregateParam::None,
             Some(param) if aggregate.op == AggregateOp::CountValues => {
@@ -26,47 +31,47 @@ impl Evaluator<'_> {
         };
         let spec = PartialSpec::with_param(aggregate, pos, param);
         if let AggregateParam::Label(label) = &spec.param {
-            return self.values_counted(&spec, label, &aggregate.expr, grid);
+            return self.eval_count_values(&spec, label, &aggregate.expr, grid);
         }
         let groups = self.fold_groups(&spec, &aggregate.expr, grid)?;
-        Ok(QueryValue::Vector(finish_groups(&spec, groups, grid.steps(), &mut self.notes)))
+        Ok(QueryValue::Vector(finish_groups(&spec, groups, grid.steps(), &mut self.annotations)))
     }
 
-    fn values_counted(
+    fn eval_count_values(
         &mut self,
         spec: &PartialSpec,
         label: &str,
         expr: &Expr,
-        grid: Grid,
+        grid: EvalGrid,
     ) -> Result<QueryValue> {
         let steps = grid.steps();
         // Take the flag before evaluating the operand, so that a nested `count_values` does not see it.
-        let is_result = std::mem::take(&mut self.counts_are_result) && steps > 1;
-        let columns = self.members(spec, expr, grid)?;
-        let counted = self.count_values(spec, label, columns)?;
-        if is_result && mostly_empty(&counted, steps) {
-            let series = counted.into_iter().map(|group| group.into_points(grid));
+        let is_root = std::mem::take(&mut self.is_root_count_values) && steps > 1;
+        let columns = self.eval_operand(spec, expr, grid)?;
+        let groups = self.count_values(spec, label, columns)?;
+        if is_root && is_sparse(&groups, steps) {
+            let series = groups.into_iter().map(|group| group.into_points(grid));
             return Ok(QueryValue::Matrix(series.collect()));
         }
-        self.check_cells(counted.len(), steps)?;
-        Ok(QueryValue::Vector(counted.into_iter().map(|group| group.into_column(steps)).collect()))
+        self.check_cells(groups.len(), steps)?;
+        Ok(QueryValue::Vector(groups.into_iter().map(|group| group.into_column(steps)).collect()))
     }
 
     /// Evaluates the operand of an aggregation. Returns no series if the parameter implies an empty result,
     /// as in `topk(0, …)`.
-    fn members(&mut self, spec: &PartialSpec, expr: &Expr, grid: Grid) -> Result<Vec<Column>> {
+    fn eval_operand(&mut self, spec: &PartialSpec, expr: &Expr, grid: EvalGrid) -> Result<Vec<SeriesColumn>> {
         let steps = grid.steps();
-        self.notes.enter(spec.pos);
+        self.annotations.enter_node(spec.pos);
         // Evaluate the operand even if the result will be empty, because it may fail. The label of
         // `count_values` is validated before the operand, and numeric parameters after it.
-        let label = matches!(spec.param, AggregateParam::Label(_));
-        let wanted = !label || self.check_param(spec, steps)?;
-        self.any_order = folds_in_any_order(spec.op) && reads_once(expr);
+        let has_label_param = matches!(spec.param, AggregateParam::Label(_));
+        let may_have_output = !has_label_param || self.check_param(spec, steps)?;
+        self.any_order = is_order_independent(spec.op) && is_single_read(expr);
         let columns = self.eval_columns(expr, grid);
         self.any_order = false;
         let columns = columns?;
-        let is_wanted = wanted && (label || self.check_param(spec, steps)?);
-        Ok(if is_wanted { columns } else { vec![] })
+        let has_output = may_have_output && (has_label_param || self.check_param(spec, steps)?);
+        Ok(if has_output { columns } else { vec![] })
     }
 
     /// Evaluates the operand and folds its series into one state per group, sorted by labels.
@@ -74,16 +79,16 @@ impl Evaluator<'_> {
         &mut self,
         spec: &PartialSpec,
         expr: &Expr,
-        grid: Grid,
+        grid: EvalGrid,
     ) -> Result<Vec<GroupState>> {
         let steps = grid.steps();
-        let columns = self.members(spec, expr, grid)?;
+        let columns = self.eval_operand(spec, expr, grid)?;
         if let AggregateParam::Label(label) = &spec.param {
-            let counted = self.count_values(spec, label, columns)?;
-            self.check_cells(counted.len(), steps)?;
-            return Ok(counted.into_iter().map(|group| group.into_state(spec, steps)).collect());
+            let groups = self.count_values(spec, label, columns)?;
+            self.check_cells(groups.len(), steps)?;
+            return Ok(groups.into_iter().map(|group| group.into_state(spec, steps)).collect());
         }
-        let mut groups = Groups::default();
+        let mut groups = GroupMap::default();
         for column in columns {
             self.check_cancelled()?;
             self.fold_column(spec, column, steps, &mut groups);
@@ -94,32 +99,32 @@ impl Evaluator<'_> {
         let params = spec.param.values(steps);
         for group in &mut groups {
             if let StepStates::Series(series) = &mut group.steps {
-                *series = keep_ranked(spec.op, std::mem::take(series), &params);
+                *series = select_series(spec.op, std::mem::take(series), &params);
             }
         }
         Ok(groups)
     }
 
-    fn fold_column(&mut self, spec: &PartialSpec, column: Column, steps: usize, groups: &mut Groups) {
+    fn fold_column(&mut self, spec: &PartialSpec, column: SeriesColumn, steps: usize, groups: &mut GroupMap) {
         let labels = group_labels(&column.labels, &spec.grouping);
         let group =
             groups.entry(labels).or_insert_with_key(|labels| GroupState::new(labels.clone(), spec.op, steps));
         if let StepStates::Series(series) = &mut group.steps {
-            let ranks = matches!(spec.op, AggregateOp::Topk | AggregateOp::Bottomk);
-            if ranks && !column.histograms.is_empty() {
-                self.notes.histogram_ignored(spec.pos, spec.op.as_str());
+            let is_ranking = matches!(spec.op, AggregateOp::Topk | AggregateOp::Bottomk);
+            if is_ranking && !column.histograms.is_empty() {
+                self.annotations.info_histogram_ignored(spec.pos, spec.op.as_str());
             }
-            let histograms = if ranks { vec![] } else { column.histograms };
-            series.push(Column { histograms, ..column });
+            let histograms = if is_ranking { vec![] } else { column.histograms };
+            series.push(SeriesColumn { histograms, ..column });
             return;
         }
         group.drop_name |= column.drop_name;
         group.steps.fold_floats(spec.op, &column.floats);
         for (step, histogram) in &column.histograms {
             if group.steps.fold_histogram(spec.op, *step as usize, histogram) {
-                group.note_histogram(column.labels.name());
+                group.record_histogram_name(column.labels.name());
             } else {
-                self.notes.histogram_ignored(spec.expr_pos, spec.op.as_str());
+                self.annotations.info_histogram_ignored(spec.expr_pos, spec.op.as_str());
             }
         }
     }
@@ -131,7 +136,7 @@ impl Evaluator<'_> {
             AggregateParam::Label(label) if label.is_empty() => {
                 return Err(EvalError::Execution(format!(
                     "invalid label name {}",
-                    crate::text::quoted(label)
+                    crate::text::quote_string(label)
                 )));
             }
             AggregateParam::Label(_) => return Ok(true),
@@ -164,21 +169,21 @@ impl Evaluator<'_> {
                     return Ok(false);
                 }
                 if max > 1.0 {
-                    self.notes.invalid_ratio(spec.param_pos, max, 1.0);
+                    self.annotations.warn_invalid_ratio(spec.param_pos, max, 1.0);
                 }
                 if min < -1.0 {
-                    self.notes.invalid_ratio(spec.param_pos, min, -1.0);
+                    self.annotations.warn_invalid_ratio(spec.param_pos, min, -1.0);
                 }
             }
             AggregateOp::Quantile => {
                 if has_nan {
-                    self.notes.invalid_quantile(spec.param_pos, f64::NAN);
+                    self.annotations.warn_invalid_quantile(spec.param_pos, f64::NAN);
                 }
                 if max > 1.0 {
-                    self.notes.invalid_quantile(spec.param_pos, max);
+                    self.annotations.warn_invalid_quantile(spec.param_pos, max);
                 }
                 if min < 0.0 {
-                    self.notes.invalid_quantile(spec.param_pos, min);
+                    self.annotations.warn_invalid_quantile(spec.param_pos, min);
                 }
             }
             _ => {}
@@ -188,13 +193,13 @@ impl Evaluator<'_> {
 }
 
 /// Returns whether the operator can fold series in any order without affecting the result.
-fn folds_in_any_order(op: AggregateOp) -> bool {
+fn is_order_independent(op: AggregateOp) -> bool {
     use AggregateOp as Op;
     matches!(op, Op::Sum | Op::Avg | Op::Count | Op::Min | Op::Max | Op::Group | Op::Stddev | Op::Stdvar)
 }
 
 /// Returns whether `expr` is an instant selector, or a function over a single range selector.
-fn reads_once(expr: &Expr) -> bool {
+fn is_single_read(expr: &Expr) -> bool {
     match &expr.without_parens().kind {
         ExprKind::VectorSelector(_) => true,
         ExprKind::Call(call) => {

@@ -7,43 +7,47 @@ use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::naming::drop_name;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
-use crate::annotations::{HistogramOp, Notes};
+use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Binary, BinaryOp, Pos};
-use crate::histogram::{self, Combined, Incompatible};
+use crate::histogram::{self, CombineFlags, IncompatibleSchemas};
 use crate::kernels::math::float_operator;
-use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 /// The value of one series at one step.
 #[derive(Clone, Debug)]
-pub(super) enum Cell {
+pub(super) enum StepValue {
     Float(f64),
     Histogram(Arc<FloatHistogram>),
 }
 
-impl Cell {
+impl StepValue {
     /// Returns the value of `column` at `step`. `cursor` is an index into the column's histograms that only
     /// moves forward, so steps must be visited in ascending order.
-    pub(super) fn at(column: &Column, step: usize, histogram: &mut usize) -> Option<Self> {
+    pub(super) fn from_column(column: &SeriesColumn, step: usize, cursor: &mut usize) -> Option<Self> {
         let value = column.floats[step];
         if !is_absent(value) {
             return Some(Self::Float(value));
         }
-        while column.histograms.get(*histogram).is_some_and(|(at, _)| (*at as usize) < step) {
-            *histogram += 1;
+        while column
+            .histograms
+            .get(*cursor)
+            .is_some_and(|(histogram_step, _)| (*histogram_step as usize) < step)
+        {
+            *cursor += 1;
         }
-        let (at, found) = column.histograms.get(*histogram)?;
-        (*at as usize == step).then(|| Self::Histogram(Arc::clone(found)))
+        let (histogram_step, found) = column.histograms.get(*cursor)?;
+        (*histogram_step as usize == step).then(|| Self::Histogram(Arc::clone(found)))
     }
 
     /// Stores the value in `column` at `step`.
-    pub(super) fn put(self, column: &mut Column, step: usize) {
+    pub(super) fn write_to(self, column: &mut SeriesColumn, step: usize) {
         match self {
             Self::Float(value) => column.floats[step] = value,
             Self::Histogram(histogram) => column.histograms.push((step as u32, histogram)),
         }
     }
 
-    fn kind(&self) -> &'static str {
+    fn type_name(&self) -> &'static str {
         match self {
             Self::Float(_) => "float",
             Self::Histogram(_) => "histogram",
@@ -53,97 +57,99 @@ impl Cell {
 
 /// Returns whether the operator changes the meaning of a metric, so that its name, type and unit must be
 /// dropped.
-pub(super) fn changes_schema(op: BinaryOp) -> bool {
+pub(super) fn changes_metric_schema(op: BinaryOp) -> bool {
     use BinaryOp as B;
     matches!(op, B::Add | B::Sub | B::Div | B::Mul | B::Pow | B::Mod | B::Atan2)
 }
 
 /// Applies `op` to two values. Returns the result and whether to keep it, which is `false` for a comparison
 /// that does not hold. Returns `None` and adds an annotation if the operator does not support the operands.
-pub(super) fn operate(
+pub(super) fn apply_operator(
     op: BinaryOp,
-    lhs: &Cell,
-    rhs: &Cell,
+    lhs: &StepValue,
+    rhs: &StepValue,
     pos: Pos,
-    notes: &mut Notes,
-) -> Option<(Cell, bool)> {
+    annotations: &mut AnnotationCollector,
+) -> Option<(StepValue, bool)> {
     use BinaryOp as B;
-    let histogram = |histogram: FloatHistogram| Some((Cell::Histogram(Arc::new(histogram)), true));
+    let histogram_result =
+        |histogram_result: FloatHistogram| Some((StepValue::Histogram(Arc::new(histogram_result)), true));
     let compacted = |mut value: FloatHistogram| {
         histogram::compact(&mut value);
-        histogram(value)
+        histogram_result(value)
     };
     match (lhs, rhs) {
-        (Cell::Float(a), Cell::Float(b)) => {
+        (StepValue::Float(a), StepValue::Float(b)) => {
             if let Some(operator) = float_operator(op, false) {
                 let value = operator.apply(*a, *b, *a);
-                return Some((Cell::Float(value.unwrap_or(*a)), value.is_some()));
+                return Some((StepValue::Float(value.unwrap_or(*a)), value.is_some()));
             }
         }
-        (Cell::Float(factor), Cell::Histogram(h)) | (Cell::Histogram(h), Cell::Float(factor))
+        (StepValue::Float(factor), StepValue::Histogram(h))
+        | (StepValue::Histogram(h), StepValue::Float(factor))
             if op == B::Mul =>
         {
             let mut product = (**h).clone();
             histogram::scale(&mut product, *factor);
             return compacted(product);
         }
-        (Cell::Histogram(h), Cell::Float(divisor)) if op == B::Div => {
+        (StepValue::Histogram(h), StepValue::Float(divisor)) if op == B::Div => {
             let mut quotient = (**h).clone();
             histogram::divide(&mut quotient, *divisor);
             return compacted(quotient);
         }
-        (Cell::Histogram(h), Cell::Float(bound)) if matches!(op, B::TrimUpper | B::TrimLower) => {
+        (StepValue::Histogram(h), StepValue::Float(bound)) if matches!(op, B::TrimUpper | B::TrimLower) => {
             let mut trimmed = (**h).clone();
             histogram::trim(&mut trimmed, *bound, op == B::TrimUpper);
-            return histogram(trimmed);
+            return histogram_result(trimmed);
         }
-        (Cell::Histogram(a), Cell::Histogram(b)) if matches!(op, B::Add | B::Sub) => {
+        (StepValue::Histogram(a), StepValue::Histogram(b)) if matches!(op, B::Add | B::Sub) => {
             let mut value = (**a).clone();
-            let combined = match op {
+            let result = match op {
                 B::Add => histogram::add(&mut value, b),
                 _ => histogram::subtract(&mut value, b),
             };
             if op == B::Sub {
                 value.counter_reset_hint = CounterResetHint::Gauge;
             }
-            return note_combination(combined, op, pos, notes).and_then(|()| compacted(value));
+            return annotate_combine_result(result, op, pos, annotations).and_then(|()| compacted(value));
         }
-        (Cell::Histogram(a), Cell::Histogram(b)) if matches!(op, B::Eql | B::Neq) => {
+        (StepValue::Histogram(a), StepValue::Histogram(b)) if matches!(op, B::Eql | B::Neq) => {
             let keep = histogram::equals(a, b) == (op == B::Eql);
-            return Some((Cell::Histogram(Arc::clone(a)), keep));
+            return Some((StepValue::Histogram(Arc::clone(a)), keep));
         }
         _ => {}
     }
-    notes.incompatible_types(pos, lhs.kind(), op.as_str(), rhs.kind());
+    annotations.info_incompatible_types(pos, lhs.type_name(), op.as_str(), rhs.type_name());
     None
 }
 
-fn note_combination(
-    combined: std::result::Result<Combined, Incompatible>,
+fn annotate_combine_result(
+    result: std::result::Result<CombineFlags, IncompatibleSchemas>,
     op: BinaryOp,
     pos: Pos,
-    notes: &mut Notes,
+    annotations: &mut AnnotationCollector,
 ) -> Option<()> {
-    let as_histogram_op = if op == BinaryOp::Add { HistogramOp::Add } else { HistogramOp::Sub };
-    match combined {
-        Ok(combined) => {
-            if combined.reset_collision {
-                notes.reset_collision(pos, as_histogram_op);
+    let histogram_op = if op == BinaryOp::Add { HistogramOp::Add } else { HistogramOp::Sub };
+    match result {
+        Ok(flags) => {
+            if flags.reset_collision {
+                annotations.warn_reset_collision(pos, histogram_op);
             }
-            if combined.bounds_reconciled {
-                notes.mismatched_custom_buckets(pos, as_histogram_op);
+            if flags.bounds_reconciled {
+                annotations.info_mismatched_custom_buckets(pos, histogram_op);
             }
             Some(())
         }
-        Err(Incompatible) => {
-            notes.incompatible_buckets(pos, op.as_str());
+        Err(IncompatibleSchemas) => {
+            annotations.warn_incompatible_buckets(pos, op.as_str());
             None
         }
     }
 }
 
 impl Evaluator<'_> {
-    pub(super) fn binary(&mut self, binary: &Binary, pos: Pos, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_binary(&mut self, binary: &Binary, pos: Pos, grid: EvalGrid) -> Result<QueryValue> {
         let lhs = self.eval(&binary.lhs, grid)?;
         let rhs = self.eval(&binary.rhs, grid)?;
         match (lhs, rhs) {
@@ -155,13 +161,13 @@ impl Evaluator<'_> {
                 Ok(QueryValue::Scalar(a))
             }
             (QueryValue::Vector(columns), QueryValue::Scalar(scalar)) => {
-                self.vector_scalar(binary, columns, &scalar, false, pos)
+                self.eval_vector_scalar(binary, columns, &scalar, false, pos)
             }
             (QueryValue::Scalar(scalar), QueryValue::Vector(columns)) => {
-                self.vector_scalar(binary, columns, &scalar, true, pos)
+                self.eval_vector_scalar(binary, columns, &scalar, true, pos)
             }
             (QueryValue::Vector(lhs), QueryValue::Vector(rhs)) => {
-                self.vector_vector(binary, lhs, rhs, grid.steps(), pos).map(QueryValue::Vector)
+                self.eval_vector_vector(binary, lhs, rhs, grid.steps(), pos).map(QueryValue::Vector)
             }
             _ => Err(EvalError::BadData("binary operators need scalars or instant vectors".to_owned())),
         }
@@ -169,27 +175,27 @@ impl Evaluator<'_> {
 
     /// Applies an operator to each series and a scalar. `swapped` is `true` if the scalar is the left
     /// operand.
-    fn vector_scalar(
+    fn eval_vector_scalar(
         &mut self,
         binary: &Binary,
-        mut columns: Vec<Column>,
+        mut columns: Vec<SeriesColumn>,
         scalar: &[f64],
         swapped: bool,
         pos: Pos,
     ) -> Result<QueryValue> {
         for column in &mut columns {
             self.check_cancelled()?;
-            self.column_scalar(binary, column, scalar, swapped, pos);
+            self.apply_scalar_to_column(binary, column, scalar, swapped, pos);
         }
         columns.retain(|column| !column.is_empty());
         let columns = if self.options.delayed_name_removal { columns } else { merge_same_labels(columns)? };
         Ok(QueryValue::Vector(columns))
     }
 
-    fn column_scalar(
+    fn apply_scalar_to_column(
         &mut self,
         binary: &Binary,
-        column: &mut Column,
+        column: &mut SeriesColumn,
         scalar: &[f64],
         swapped: bool,
         pos: Pos,
@@ -205,25 +211,28 @@ impl Evaluator<'_> {
             }
         } else {
             if column.floats.iter().any(|value| !is_absent(*value)) {
-                self.notes.incompatible_types(pos, "float", op.as_str(), "float");
+                self.annotations.info_incompatible_types(pos, "float", op.as_str(), "float");
             }
             column.floats.fill(ABSENT);
         }
         let histograms = std::mem::take(&mut column.histograms);
         for (step, histogram) in histograms {
-            let at = step as usize;
-            let (own, other) = (Cell::Histogram(histogram), Cell::Float(scalar[at]));
+            let step_index = step as usize;
+            let (sample, scalar_value) =
+                (StepValue::Histogram(histogram), StepValue::Float(scalar[step_index]));
             let result = match swapped {
-                true => operate(op, &other, &own, pos, &mut self.notes),
-                false => operate(op, &own, &other, pos, &mut self.notes),
+                true => apply_operator(op, &scalar_value, &sample, pos, &mut self.annotations),
+                false => apply_operator(op, &sample, &scalar_value, pos, &mut self.annotations),
             };
             match result {
-                Some((_, keep)) if binary.return_bool => column.floats[at] = f64::from(u8::from(keep)),
-                Some((cell, true)) => cell.put(column, at),
+                Some((_, keep)) if binary.return_bool => {
+                    column.floats[step_index] = f64::from(u8::from(keep))
+                }
+                Some((value, true)) => value.write_to(column, step_index),
                 _ => {}
             }
         }
-        if changes_schema(op) || binary.return_bool {
+        if changes_metric_schema(op) || binary.return_bool {
             drop_name(column, self.options.delayed_name_removal);
         }
     }

@@ -2,61 +2,62 @@
 
 use super::duration::{go_max, go_min, step_seconds};
 use super::naming::drop_name;
-use super::relabel::labels_of_absence;
-use super::selector::Facet;
+use super::relabel::labels_for_absent;
+use super::selector::SampleField;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Expr, ExprKind, Pos};
 use crate::functions::Function;
 use crate::histogram;
-use crate::kernels::math::elementwise;
-use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
+use crate::kernels::math::elementwise_kernel;
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
-use tricord_series::Ranking;
+use tricord_series::RankOrder;
 
 impl Evaluator<'_> {
-    pub(super) fn call(&mut self, call: &Call, pos: Pos, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_call(&mut self, call: &Call, pos: Pos, grid: EvalGrid) -> Result<QueryValue> {
         use Function as F;
         let is_range = |arg: &Expr| {
             matches!(arg.without_parens().kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
         };
-        if let Some(at) = call.args.iter().position(is_range) {
-            return self.range_call(call, at, pos, grid);
+        if let Some(range_index) = call.args.iter().position(is_range) {
+            return self.eval_range_call(call, range_index, pos, grid);
         }
-        let sorts = matches!(call.func, F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc);
-        if sorts && self.options.query.start_ms != self.options.query.end_ms {
-            self.notes.sort_in_range(pos);
+        let is_sort = matches!(call.func, F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc);
+        if is_sort && self.options.query.start_ms != self.options.query.end_ms {
+            self.annotations.warn_sort_in_range_query(pos);
         }
         match call.func {
-            F::LabelReplace => self.label_replace(call, grid),
-            F::LabelJoin => self.label_join(call, grid),
-            F::Info => self.info(call, grid),
-            F::SortByLabel | F::SortByLabelDesc => self.sort_by_label(call, grid),
-            F::Sort | F::SortDesc => self.sort(call, grid),
+            F::LabelReplace => self.eval_label_replace(call, grid),
+            F::LabelJoin => self.eval_label_join(call, grid),
+            F::Info => self.eval_info(call, grid),
+            F::SortByLabel | F::SortByLabelDesc => self.eval_sort_by_label(call, grid),
+            F::Sort | F::SortDesc => self.eval_sort(call, grid),
             F::HistogramQuantile | F::HistogramQuantiles | F::HistogramFraction => {
-                self.histogram_call(call, grid)
+                self.eval_histogram_function(call, grid)
             }
             F::HistogramCount
             | F::HistogramSum
             | F::HistogramAvg
             | F::HistogramStddev
-            | F::HistogramStdvar => self.histogram_facts(call, grid),
-            F::Timestamp | F::StartTimestamp => self.timestamps(call, grid),
-            F::Absent => self.absent(call, grid),
-            F::Clamp | F::ClampMin | F::ClampMax => self.clamp(call, grid),
-            F::Round => self.round(call, grid),
+            | F::HistogramStdvar => self.eval_histogram_stat(call, grid),
+            F::Timestamp | F::StartTimestamp => self.eval_timestamp(call, grid),
+            F::Absent => self.eval_absent(call, grid),
+            F::Clamp | F::ClampMin | F::ClampMax => self.eval_clamp(call, grid),
+            F::Round => self.eval_round(call, grid),
             F::Vector => {
                 let floats = self.eval_scalar(&call.args[0], grid)?;
-                let column = Column { labels: Labels::empty(), drop_name: false, floats, histograms: vec![] };
+                let column =
+                    SeriesColumn { labels: Labels::empty(), drop_name: false, floats, histograms: vec![] };
                 Ok(QueryValue::Vector(if column.is_empty() { vec![] } else { vec![column] }))
             }
-            _ => match elementwise(call.func) {
-                Some(function) => self.elementwise(call, grid, function),
-                None => self.scalar_call(call, grid),
+            _ => match elementwise_kernel(call.func) {
+                Some(function) => self.eval_elementwise(call, grid, function),
+                None => self.eval_scalar_call(call, grid),
             },
         }
     }
 
-    fn scalar_call(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    fn eval_scalar_call(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         use Function as F;
         let query = self.options.query;
         let constant = |value: f64| Ok(QueryValue::Scalar(vec![value; grid.steps()]));
@@ -79,12 +80,12 @@ impl Evaluator<'_> {
             }
             F::Scalar => {
                 let columns = self.eval_columns(&call.args[0], grid)?;
-                let only = |step: usize| {
+                let single_value = |step: usize| {
                     let mut values =
                         columns.iter().map(|column| column.floats[step]).filter(|value| !is_absent(*value));
                     values.next().filter(|_| values.next().is_none()).unwrap_or(f64::NAN)
                 };
-                Ok(QueryValue::Scalar((0..grid.steps()).map(only).collect()))
+                Ok(QueryValue::Scalar((0..grid.steps()).map(single_value).collect()))
             }
             other => Err(EvalError::BadData(format!("unknown function with name {:?}", other.as_str()))),
         }
@@ -94,7 +95,7 @@ impl Evaluator<'_> {
     fn map_floats(
         &mut self,
         arg: &Expr,
-        grid: Grid,
+        grid: EvalGrid,
         function: impl Fn(usize, f64) -> f64,
     ) -> Result<QueryValue> {
         let mut columns = self.eval_columns(arg, grid)?;
@@ -107,35 +108,41 @@ impl Evaluator<'_> {
             drop_name(column, self.options.delayed_name_removal);
         }
         columns.retain(|column| !column.is_empty());
-        self.unique(columns)
+        self.merge_duplicates(columns)
     }
 
     /// Merges series whose label sets became identical when their metric names were removed. Does nothing if
     /// name removal is delayed.
-    fn unique(&self, columns: Vec<Column>) -> Result<QueryValue> {
+    fn merge_duplicates(&self, columns: Vec<SeriesColumn>) -> Result<QueryValue> {
         let columns = if self.options.delayed_name_removal { columns } else { merge_same_labels(columns)? };
         Ok(QueryValue::Vector(columns))
     }
 
-    fn elementwise(&mut self, call: &Call, grid: Grid, function: fn(f64) -> f64) -> Result<QueryValue> {
+    fn eval_elementwise(
+        &mut self,
+        call: &Call,
+        grid: EvalGrid,
+        function: fn(f64) -> f64,
+    ) -> Result<QueryValue> {
         match call.args.first() {
             Some(arg) => self.map_floats(arg, grid, |_, value| function(value)),
             // Date functions without an argument use the evaluation time.
             None => {
                 let floats =
                     (0..grid.steps()).map(|step| function((grid.time(step) / 1000) as f64)).collect();
-                let column = Column { labels: Labels::empty(), drop_name: false, floats, histograms: vec![] };
+                let column =
+                    SeriesColumn { labels: Labels::empty(), drop_name: false, floats, histograms: vec![] };
                 Ok(QueryValue::Vector(vec![column]))
             }
         }
     }
 
-    fn clamp(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    fn eval_clamp(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let mut bounds = Vec::new();
         for arg in &call.args[1..] {
             bounds.push(self.eval_scalar(arg, grid)?);
         }
-        let bound = |at: usize, step: usize| bounds[at][step];
+        let bound = |index: usize, step: usize| bounds[index][step];
         let limits = |step: usize| match call.func {
             Function::Clamp => (bound(0, step), bound(1, step)),
             Function::ClampMin => (bound(0, step), f64::INFINITY),
@@ -154,7 +161,7 @@ impl Evaluator<'_> {
         })
     }
 
-    fn round(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    fn eval_round(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let nearest = match call.args.get(1) {
             Some(arg) => self.eval_scalar(arg, grid)?,
             None => vec![1.0; grid.steps()],
@@ -166,12 +173,12 @@ impl Evaluator<'_> {
         })
     }
 
-    fn sort(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    fn eval_sort(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let mut columns = self.eval_columns(&call.args[0], grid)?;
         columns.iter_mut().for_each(|column| column.histograms.clear());
         columns.retain(|column| !column.is_empty());
         if grid.steps() == 1 {
-            let ranking = Ranking { descending: call.func == Function::SortDesc, signed_zeros: true };
+            let ranking = RankOrder { descending: call.func == Function::SortDesc, signed_zeros: true };
             columns.sort_by(|a, b| {
                 ranking.compare(a.floats[0], b.floats[0]).then_with(|| a.labels.cmp(&b.labels))
             });
@@ -179,7 +186,7 @@ impl Evaluator<'_> {
         Ok(QueryValue::Vector(columns))
     }
 
-    fn absent(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    fn eval_absent(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let columns = self.eval_columns(&call.args[0], grid)?;
         let mut floats = vec![1.0; grid.steps()];
         for column in &columns {
@@ -190,28 +197,29 @@ impl Evaluator<'_> {
             }
             column.histograms.iter().for_each(|(step, _)| floats[*step as usize] = ABSENT);
         }
-        let labels = labels_of_absence(&call.args[0]);
-        let column = Column { labels, drop_name: false, floats, histograms: vec![] };
+        let labels = labels_for_absent(&call.args[0]);
+        let column = SeriesColumn { labels, drop_name: false, floats, histograms: vec![] };
         Ok(QueryValue::Vector(if column.is_empty() { vec![] } else { vec![column] }))
     }
 
-    fn timestamps(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
-        let starts = call.func == Function::StartTimestamp;
+    fn eval_timestamp(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
+        let is_start_timestamp = call.func == Function::StartTimestamp;
         let arg = call.args[0].without_parens();
         let mut columns = match &arg.kind {
             // Only a selector has access to the timestamps of the stored samples.
             ExprKind::VectorSelector(selector) => {
-                let facet = if starts { Facet::StartTimestamp } else { Facet::Timestamp };
-                self.instant(selector, grid, facet)?
+                let field =
+                    if is_start_timestamp { SampleField::StartTimestamp } else { SampleField::Timestamp };
+                self.select_instant(selector, grid, field)?
             }
             _ => self.eval_columns(arg, grid)?,
         };
-        let of_samples = matches!(arg.kind, ExprKind::VectorSelector(_));
-        if starts && !(of_samples && self.options.start_timestamps) {
+        let is_selector = matches!(arg.kind, ExprKind::VectorSelector(_));
+        if is_start_timestamp && !(is_selector && self.options.start_timestamps) {
             return Ok(QueryValue::Vector(vec![]));
         }
         for column in &mut columns {
-            if !of_samples {
+            if !is_selector {
                 let present: Vec<usize> = column.histograms.iter().map(|(step, _)| *step as usize).collect();
                 column.histograms.clear();
                 for (step, value) in column.floats.iter_mut().enumerate() {
@@ -222,11 +230,11 @@ impl Evaluator<'_> {
             }
             drop_name(column, self.options.delayed_name_removal);
         }
-        self.unique(columns)
+        self.merge_duplicates(columns)
     }
 
-    fn histogram_facts(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
-        let fact: fn(&FloatHistogram) -> f64 = match call.func {
+    fn eval_histogram_stat(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
+        let statistic: fn(&FloatHistogram) -> f64 = match call.func {
             Function::HistogramCount => |h| h.count,
             Function::HistogramSum => |h| h.sum,
             Function::HistogramAvg => |h| h.sum / h.count,
@@ -238,7 +246,7 @@ impl Evaluator<'_> {
         for column in &mut columns {
             column.floats.fill(ABSENT);
             for (step, histogram) in std::mem::take(&mut column.histograms) {
-                column.floats[step as usize] = fact(&histogram);
+                column.floats[step as usize] = statistic(&histogram);
             }
             // Like Prometheus, keep the type and unit labels here if the name is removed immediately.
             match self.options.delayed_name_removal {
@@ -249,6 +257,6 @@ impl Evaluator<'_> {
                 }
             }
         }
-        self.unique(columns)
+        self.merge_duplicates(columns)
     }
 }

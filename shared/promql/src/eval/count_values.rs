@@ -7,47 +7,47 @@
 
 use std::collections::HashMap;
 
-use tricord_model::{Labels, Points, Sample};
+use tricord_model::{Labels, Sample, SeriesPoints};
 
 use super::{EvalError, Evaluator, PartialSpec, Result};
-use crate::aggregate::{GroupState, StepStates, group_labels_of_value};
+use crate::aggregate::{GroupState, StepStates, count_values_labels};
 use crate::text::float_f;
-use crate::value::{ABSENT, Column, Grid, is_absent};
+use crate::value::{ABSENT, EvalGrid, SeriesColumn, is_absent};
 
 /// The approximate memory cost of a group in samples, excluding its value label.
 const SAMPLES_PER_GROUP: u64 = 16;
 /// The number of label bytes that use about as much memory as one sample.
-const TEXT_PER_SAMPLE: u64 = 16;
+const LABEL_BYTES_PER_SAMPLE: u64 = 16;
 /// The memory budget for groups, in samples, that applies even if the sample limit is lower.
-const LEAST_ROOM: u64 = 2 << 20;
+const MIN_GROUP_BUDGET: u64 = 2 << 20;
 
 /// One output group of `count_values`.
-pub(super) struct Counted {
+pub(super) struct ValueGroup {
     labels: Labels,
     /// The steps at which the value occurs, repeated once for each series that has it.
     steps: Vec<u32>,
 }
 
 /// The groups in insertion order, with an index by labels.
-struct Groups {
-    list: Vec<Counted>,
-    places: HashMap<Labels, usize, foldhash::fast::RandomState>,
+struct ValueGroups {
+    list: Vec<ValueGroup>,
+    index_by_labels: HashMap<Labels, usize, foldhash::fast::RandomState>,
     /// The remaining memory budget for new groups, in samples.
-    room: u64,
+    budget: u64,
 }
 
-impl Groups {
+impl ValueGroups {
     /// Returns the index of the group with `labels`, creating it if the budget allows. `text` is the
     /// formatted sample value.
-    fn place(&mut self, labels: Labels, text: &str) -> Result<usize> {
-        if let Some(place) = self.places.get(&labels) {
-            return Ok(*place);
+    fn get_or_insert(&mut self, labels: Labels, text: &str) -> Result<usize> {
+        if let Some(index) = self.index_by_labels.get(&labels) {
+            return Ok(*index);
         }
-        let taken = SAMPLES_PER_GROUP + text.len() as u64 / TEXT_PER_SAMPLE;
-        let left = self.room.checked_sub(taken);
-        self.room = left.ok_or(EvalError::TooManySamples("query execution"))?;
-        self.places.insert(labels.clone(), self.list.len());
-        self.list.push(Counted { labels, steps: vec![] });
+        let cost = SAMPLES_PER_GROUP + text.len() as u64 / LABEL_BYTES_PER_SAMPLE;
+        let remaining = self.budget.checked_sub(cost);
+        self.budget = remaining.ok_or(EvalError::TooManySamples("query execution"))?;
+        self.index_by_labels.insert(labels.clone(), self.list.len());
+        self.list.push(ValueGroup { labels, steps: vec![] });
         Ok(self.list.len() - 1)
     }
 }
@@ -58,30 +58,30 @@ impl Evaluator<'_> {
         &self,
         spec: &PartialSpec,
         label: &str,
-        columns: Vec<Column>,
-    ) -> Result<Vec<Counted>> {
-        let room = self.options.max_samples.max(LEAST_ROOM);
-        let mut groups = Groups { list: vec![], places: HashMap::default(), room };
+        columns: Vec<SeriesColumn>,
+    ) -> Result<Vec<ValueGroup>> {
+        let budget = self.options.max_samples.max(MIN_GROUP_BUDGET);
+        let mut groups = ValueGroups { list: vec![], index_by_labels: HashMap::default(), budget };
         for column in columns {
             self.check_cancelled()?;
-            let labels = |text: &str| group_labels_of_value(&column.labels, &spec.grouping, label, text);
+            let labels = |text: &str| count_values_labels(&column.labels, &spec.grouping, label, text);
             // Cache the previous group, because a series often has the same value at consecutive steps.
             let mut last: Option<(u64, usize)> = None;
             for (step, value) in column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value)) {
-                let place = match last {
-                    Some((bits, place)) if bits == value.to_bits() => place,
+                let index = match last {
+                    Some((bits, index)) if bits == value.to_bits() => index,
                     _ => {
                         let text = float_f(*value);
-                        groups.place(labels(&text), &text)?
+                        groups.get_or_insert(labels(&text), &text)?
                     }
                 };
-                last = Some((value.to_bits(), place));
-                groups.list[place].steps.push(step as u32);
+                last = Some((value.to_bits(), index));
+                groups.list[index].steps.push(step as u32);
             }
             for (step, histogram) in &column.histograms {
-                let text = crate::histogram::describe(histogram);
-                let place = groups.place(labels(&text), &text)?;
-                groups.list[place].steps.push(*step);
+                let text = crate::histogram::format_histogram(histogram);
+                let index = groups.get_or_insert(labels(&text), &text)?;
+                groups.list[index].steps.push(*step);
             }
         }
         let mut list = groups.list;
@@ -92,29 +92,29 @@ impl Evaluator<'_> {
 }
 
 /// Returns whether dense columns would use much more memory than the samples of the groups.
-pub(super) fn mostly_empty(groups: &[Counted], steps: usize) -> bool {
+pub(super) fn is_sparse(groups: &[ValueGroup], steps: usize) -> bool {
     let samples: usize = groups.iter().map(|group| group.steps.len()).sum();
     groups.len().saturating_mul(steps) / 8 > samples
 }
 
-impl Counted {
+impl ValueGroup {
     /// Returns each step at which the value occurs, with the number of series that have it.
     fn counts(&self) -> impl Iterator<Item = (usize, u64)> {
-        self.steps.chunk_by(|a, b| a == b).map(|same| (same[0] as usize, same.len() as u64))
+        self.steps.chunk_by(|a, b| a == b).map(|run| (run[0] as usize, run.len() as u64))
     }
 
     /// Converts the group to a series of samples.
-    pub(super) fn into_points(self, grid: Grid) -> (Labels, Points) {
+    pub(super) fn into_points(self, grid: EvalGrid) -> (Labels, SeriesPoints) {
         let points =
             self.counts().map(|(step, count)| Sample::float(grid.time(step), count as f64)).collect();
         (self.labels, points)
     }
 
     /// Converts the group to a dense column.
-    pub(super) fn into_column(self, steps: usize) -> Column {
+    pub(super) fn into_column(self, steps: usize) -> SeriesColumn {
         let mut floats = vec![ABSENT; steps];
         self.counts().for_each(|(step, count)| floats[step] = count as f64);
-        Column { labels: self.labels, drop_name: false, floats, histograms: vec![] }
+        SeriesColumn { labels: self.labels, drop_name: false, floats, histograms: vec![] }
     }
 
     /// Converts the group to a mergeable state.

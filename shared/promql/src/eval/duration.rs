@@ -5,7 +5,7 @@ use tricord_series::FloatOperator;
 use super::{EvalError, EvalOptions};
 use crate::ast::{AtModifier, BinaryOp, Duration, DurationExpr, Subquery, UnaryOp};
 use crate::kernels::math::float_operator;
-use crate::value::Grid;
+use crate::value::EvalGrid;
 
 /// Resolves a duration to milliseconds. `step()` and `range()` refer to the top-level query.
 ///
@@ -14,23 +14,23 @@ use crate::value::Grid;
 /// negative and `allow_negative` is `false`.
 pub fn resolve_duration_ms(
     duration: &Duration,
-    negative: bool,
+    allow_negative: bool,
     options: &EvalOptions,
 ) -> Result<i64, EvalError> {
     let Duration::Expr(expr) = duration else {
         let Duration::Constant(ms) = duration else { return Ok(0) };
         return Ok(*ms);
     };
-    let bad = |text: &str| Err(EvalError::BadData(text.to_owned()));
+    let invalid = |text: &str| Err(EvalError::BadData(text.to_owned()));
     let seconds = duration_seconds(expr, options)?;
     if !seconds.is_finite() {
-        return bad("duration is NaN or infinite");
+        return invalid("duration is NaN or infinite");
     }
-    if seconds <= 0.0 && !negative {
-        return bad("duration must be greater than 0");
+    if seconds <= 0.0 && !allow_negative {
+        return invalid("duration must be greater than 0");
     }
     if seconds.abs() > 9_223_372_036.0 {
-        return bad("duration is out of range");
+        return invalid("duration is out of range");
     }
     Ok((seconds * 1000.0) as i64)
 }
@@ -90,12 +90,12 @@ pub(crate) fn go_max(a: f64, b: f64) -> f64 {
 }
 
 /// Returns the value of `step()`, which is zero for instant queries.
-pub(super) fn step_seconds(query: Grid) -> f64 {
+pub(super) fn step_seconds(query: EvalGrid) -> f64 {
     if query.start_ms == query.end_ms { 0.0 } else { query.step_ms as f64 / 1000.0 }
 }
 
 /// Resolves an `@` modifier to a timestamp in milliseconds.
-pub(super) fn at_ms(at: Option<AtModifier>, options: &EvalOptions) -> Option<i64> {
+pub(super) fn resolve_at_ms(at: Option<AtModifier>, options: &EvalOptions) -> Option<i64> {
     at.map(|at| match at {
         AtModifier::Time(t_ms) => t_ms,
         AtModifier::Start => options.query.start_ms,
@@ -109,7 +109,11 @@ pub(super) fn at_ms(at: Option<AtModifier>, options: &EvalOptions) -> Option<i64
 ///
 /// # Errors
 /// [`EvalError::BadData`] if the range, step or offset is invalid.
-pub fn subquery_grid(subquery: &Subquery, outer: Grid, options: &EvalOptions) -> Result<Grid, EvalError> {
+pub fn subquery_grid(
+    subquery: &Subquery,
+    outer: EvalGrid,
+    options: &EvalOptions,
+) -> Result<EvalGrid, EvalError> {
     let range_ms = resolve_duration_ms(&subquery.range, false, options)?;
     let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;
     let step_ms = match &subquery.step {
@@ -118,16 +122,16 @@ pub fn subquery_grid(subquery: &Subquery, outer: Grid, options: &EvalOptions) ->
     };
     let step_ms = step_ms.max(1);
     let last = outer.time(outer.steps().saturating_sub(1));
-    let (first, last) = match at_ms(subquery.at, options) {
+    let (first, last) = match resolve_at_ms(subquery.at, options) {
         Some(t_ms) => (t_ms, t_ms),
         None => (outer.start_ms, last),
     };
-    let after = first.saturating_sub(offset_ms).saturating_sub(range_ms);
-    let mut start_ms = after / step_ms * step_ms;
-    if start_ms <= after {
+    let range_start_ms = first.saturating_sub(offset_ms).saturating_sub(range_ms);
+    let mut start_ms = range_start_ms / step_ms * step_ms;
+    if start_ms <= range_start_ms {
         start_ms += step_ms;
     }
-    Ok(Grid { start_ms, end_ms: last.saturating_sub(offset_ms), step_ms })
+    Ok(EvalGrid { start_ms, end_ms: last.saturating_sub(offset_ms), step_ms })
 }
 
 #[cfg(test)]
@@ -147,17 +151,17 @@ mod tests {
     }
 
     #[test]
-    fn a_subquery_has_aligned_steps_and_an_open_start() {
-        let options = EvalOptions::new(Grid::instant(100));
-        let grid = subquery_grid(&subquery(40, 20), Grid::instant(100), &options).unwrap();
+    fn subquery_grid_is_aligned_and_left_open() {
+        let options = EvalOptions::new(EvalGrid::instant(100));
+        let grid = subquery_grid(&subquery(40, 20), EvalGrid::instant(100), &options).unwrap();
         assert_eq!((grid.start_ms, grid.end_ms, grid.steps()), (80, 100, 2));
-        let grid = subquery_grid(&subquery(40, 20), Grid::instant(-95), &options).unwrap();
+        let grid = subquery_grid(&subquery(40, 20), EvalGrid::instant(-95), &options).unwrap();
         assert_eq!((grid.start_ms, grid.end_ms), (-120, -95));
     }
 
     #[test]
-    fn step_is_that_of_the_query() {
-        let options = EvalOptions::new(Grid { start_ms: 0, end_ms: 60_000, step_ms: 15_000 });
+    fn step_function_returns_query_step() {
+        let options = EvalOptions::new(EvalGrid { start_ms: 0, end_ms: 60_000, step_ms: 15_000 });
         let twice = DurationExpr::Binary(
             BinaryOp::Mul,
             Box::new(DurationExpr::Step),
@@ -165,7 +169,7 @@ mod tests {
         );
         let duration = Duration::Expr(Box::new(twice));
         assert_eq!(resolve_duration_ms(&duration, false, &options), Ok(30_000));
-        let options = EvalOptions::new(Grid::instant(5));
+        let options = EvalOptions::new(EvalGrid::instant(5));
         assert!(resolve_duration_ms(&duration, false, &options).is_err());
     }
 }

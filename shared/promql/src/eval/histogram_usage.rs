@@ -12,7 +12,7 @@ pub(super) struct HistogramUsage {
 }
 
 impl HistogramUsage {
-    pub(super) fn within(mut self, expr: &Expr) -> Self {
+    pub(super) fn with_node(mut self, expr: &Expr) -> Self {
         use crate::ast::BinaryOp as B;
         use crate::functions::Function as F;
         match &expr.kind {
@@ -29,7 +29,7 @@ impl HistogramUsage {
         self
     }
 
-    pub(super) fn stats_only(self) -> bool {
+    pub(super) fn is_stats_only(self) -> bool {
         self.stats && !self.buckets
     }
 }
@@ -38,5 +38,5 @@ impl HistogramUsage {
 /// Use it to set [`super::EvalOptions::histogram_stats`] for a part that is evaluated remotely.
 #[must_use]
 pub fn reads_stats_only<'e>(path: impl IntoIterator<Item = &'e Expr>) -> bool {
-    path.into_iter().fold(HistogramUsage::default(), HistogramUsage::within).stats_only()
+    path.into_iter().fold(HistogramUsage::default(), HistogramUsage::with_node).is_stats_only()
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use tricord_model::{Labels, METRIC_NAME, MatchOp, Matcher, escape_regexp};
 
-use super::binary::Cell;
-use super::matching::Output;
-use super::selector::{Facet, Reference};
+use super::binary::StepValue;
+use super::matching::OutputColumns;
+use super::selector::{SampleField, TimeModifiers};
 use super::{EvalError, Evaluator, Result};
 use crate::ast::{Call, Expr, ExprKind, VectorSelector};
-use crate::value::{Column, Grid, QueryValue, is_absent};
+use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
-const IDENTIFYING: [&str; 2] = ["instance", "job"];
+const IDENTIFYING_LABELS: [&str; 2] = ["instance", "job"];
 
 /// The matchers of `info`'s second argument, split into metric name matchers and data label matchers.
 struct InfoMatchers {
@@ -20,10 +20,10 @@ struct InfoMatchers {
 }
 
 impl InfoMatchers {
-    fn of(call: &Call) -> Result<Self> {
-        let by_default = || Matcher::equal(METRIC_NAME, "target_info");
+    fn from_call(call: &Call) -> Result<Self> {
+        let default_matcher = || Matcher::equal(METRIC_NAME, "target_info");
         let Some(arg) = call.args.get(1) else {
-            return Ok(Self { names: vec![by_default()], labels: vec![] });
+            return Ok(Self { names: vec![default_matcher()], labels: vec![] });
         };
         let ExprKind::VectorSelector(selector) = &arg.without_parens().kind else {
             return Err(EvalError::BadData(
@@ -33,7 +33,7 @@ impl InfoMatchers {
         let (mut names, labels): (Vec<_>, Vec<_>) =
             selector.matchers.iter().cloned().partition(|matcher| matcher.name == METRIC_NAME);
         if names.is_empty() {
-            names.push(by_default());
+            names.push(default_matcher());
         } else if !names.iter().any(|m| matches!(m.op, MatchOp::Equal | MatchOp::Regex)) {
             let any_info = Matcher::new(METRIC_NAME, MatchOp::Regex, ".+_info");
             names.insert(0, any_info.map_err(|error| EvalError::BadData(error.to_string()))?);
@@ -41,16 +41,16 @@ impl InfoMatchers {
         Ok(Self { names, labels })
     }
 
-    fn is_info(&self, labels: &Labels) -> bool {
+    fn is_info_series(&self, labels: &Labels) -> bool {
         self.names.iter().all(|matcher| matcher.matches(labels.name()))
     }
 
-    fn wants(&self, label: &str) -> bool {
+    fn includes_label(&self, label: &str) -> bool {
         label != METRIC_NAME
             && (self.labels.is_empty() || self.labels.iter().any(|matcher| matcher.name == label))
     }
 
-    fn match_empty(&self) -> bool {
+    fn all_match_empty(&self) -> bool {
         self.labels.iter().all(Matcher::matches_empty)
     }
 }
@@ -58,42 +58,43 @@ impl InfoMatchers {
 /// The indexes of the info series that have the same metric name and identifying labels.
 type InfoGroup = Vec<usize>;
 
-fn identity(labels: &Labels) -> Labels {
-    labels.filtered(|name| IDENTIFYING.contains(&name))
+fn identifying_labels(labels: &Labels) -> Labels {
+    labels.filtered(|name| IDENTIFYING_LABELS.contains(&name))
 }
 
 impl Evaluator<'_> {
-    pub(super) fn info(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
-        let matchers = InfoMatchers::of(call)?;
+    pub(super) fn eval_info(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
+        let matchers = InfoMatchers::from_call(call)?;
         let base = self.eval_columns(&call.args[0], grid)?;
-        let info = self.info_series(call, &matchers, &base, grid)?;
+        let info = self.select_info_series(call, &matchers, &base, grid)?;
         let mut groups: HashMap<Labels, BTreeMap<String, InfoGroup>> = HashMap::new();
-        for (at, column) in info.iter().enumerate() {
-            let by_name = groups.entry(identity(&column.labels)).or_default();
-            by_name.entry(column.labels.name().to_owned()).or_default().push(at);
+        for (index, column) in info.iter().enumerate() {
+            let by_name = groups.entry(identifying_labels(&column.labels)).or_default();
+            by_name.entry(column.labels.name().to_owned()).or_default().push(index);
         }
-        let mut output = Output::new(grid.steps());
-        let none = BTreeMap::new();
+        let mut output = OutputColumns::new(grid.steps());
+        let no_groups = BTreeMap::new();
         for column in &base {
             self.check_cancelled()?;
-            let is_info = matchers.is_info(&column.labels);
-            let by_name = groups.get(&identity(&column.labels)).filter(|_| !is_info).unwrap_or(&none);
-            let mut histogram = 0;
+            let is_info = matchers.is_info_series(&column.labels);
+            let by_name =
+                groups.get(&identifying_labels(&column.labels)).filter(|_| !is_info).unwrap_or(&no_groups);
+            let mut cursor = 0;
             // The matching info series rarely change between steps, so cache the output index until they do.
             let mut last: Option<(Vec<usize>, Option<usize>)> = None;
             for step in 0..grid.steps() {
-                let Some(cell) = Cell::at(column, step, &mut histogram) else { continue };
+                let Some(value) = StepValue::from_column(column, step, &mut cursor) else { continue };
                 let mut sources = Vec::with_capacity(by_name.len());
                 for group in by_name.values() {
-                    sources.extend(newest(&info, group, step)?);
+                    sources.extend(find_newest(&info, group, step)?);
                 }
-                if last.as_ref().is_none_or(|(known, _)| *known != sources) {
-                    let labels = enriched(&column.labels, &sources, &info, &matchers, is_info)?;
-                    let place = labels.map(|labels| output.place(&labels, false));
-                    last = Some((sources, place));
+                if last.as_ref().is_none_or(|(previous, _)| *previous != sources) {
+                    let labels = enrich_labels(&column.labels, &sources, &info, &matchers, is_info)?;
+                    let output_index = labels.map(|labels| output.column_index(&labels, false));
+                    last = Some((sources, output_index));
                 }
-                if let Some((_, Some(place))) = last {
-                    output.put(place, step, cell)?;
+                if let Some((_, Some(output_index))) = last {
+                    output.insert(output_index, step, value)?;
                 }
             }
         }
@@ -102,18 +103,18 @@ impl Evaluator<'_> {
 
     /// Selects the info series that can match a base series. The returned columns hold sample timestamps, not
     /// values.
-    fn info_series(
+    fn select_info_series(
         &mut self,
         call: &Call,
         matchers: &InfoMatchers,
-        base: &[Column],
-        grid: Grid,
-    ) -> Result<Vec<Column>> {
+        base: &[SeriesColumn],
+        grid: EvalGrid,
+    ) -> Result<Vec<SeriesColumn>> {
         let mut selection: Vec<Matcher> = Vec::new();
-        for name in IDENTIFYING {
+        for name in IDENTIFYING_LABELS {
             let mut values: Vec<&str> = base
                 .iter()
-                .filter(|column| !matchers.is_info(&column.labels))
+                .filter(|column| !matchers.is_info_series(&column.labels))
                 .filter_map(|column| column.labels.get(name))
                 .collect();
             values.sort_unstable();
@@ -130,40 +131,43 @@ impl Evaluator<'_> {
         }
         selection.extend(matchers.labels.iter().cloned());
         selection.extend(matchers.names.iter().cloned());
-        let reference = match first_selector(&call.args[0]) {
-            Some(selector) => self.reference(selector)?,
-            None => Reference { at_ms: None, offset_ms: 0 },
+        let time_modifiers = match first_selector(&call.args[0]) {
+            Some(selector) => self.resolve_time_modifiers(selector)?,
+            None => TimeModifiers { at_ms: None, offset_ms: 0 },
         };
-        let (first, last) = reference.span(grid);
+        let (first, last) = time_modifiers.time_range(grid);
         let series = self.select(&selection, first.saturating_sub(self.options.lookback_ms), last)?;
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         for (labels, points) in series {
             if !points.histograms.is_empty()
-                && !self.latest(labels.clone(), &points, reference, grid, Facet::Value).histograms.is_empty()
+                && !self
+                    .latest_samples(labels.clone(), &points, time_modifiers, grid, SampleField::Value)
+                    .histograms
+                    .is_empty()
             {
                 let text = format!("this should be an info metric, with float samples: {labels}");
                 return Err(EvalError::Execution(text));
             }
-            let column = self.latest(labels, &points, reference, grid, Facet::Timestamp);
+            let column = self.latest_samples(labels, &points, time_modifiers, grid, SampleField::Timestamp);
             if !column.is_empty() {
                 columns.push(column);
             }
         }
-        self.tally.columns(&columns, reference.at_ms.is_some());
+        self.sample_counter.record_columns(&columns, time_modifiers.at_ms.is_some());
         Ok(columns)
     }
 }
 
 /// Returns the index of the series in `group` with the newest sample at `step`. Fails on a tie.
-fn newest(info: &[Column], group: &[usize], step: usize) -> Result<Option<usize>> {
+fn find_newest(info: &[SeriesColumn], group: &[usize], step: usize) -> Result<Option<usize>> {
     let mut found: Option<usize> = None;
-    for at in group.iter().filter(|at| !is_absent(info[**at].floats[step])) {
-        let Some(known) = found else {
-            found = Some(*at);
+    for index in group.iter().filter(|index| !is_absent(info[**index].floats[step])) {
+        let Some(newest_index) = found else {
+            found = Some(*index);
             continue;
         };
-        let (old, new) = (&info[known], &info[*at]);
+        let (old, new) = (&info[newest_index], &info[*index]);
         if old.floats[step] == new.floats[step] {
             let t_ms = (new.floats[step] * 1000.0) as i64;
             let text = "found duplicate series for info metric";
@@ -173,7 +177,7 @@ fn newest(info: &[Column], group: &[usize], step: usize) -> Result<Option<usize>
             )));
         }
         if new.floats[step] > old.floats[step] {
-            found = Some(*at);
+            found = Some(*index);
         }
     }
     Ok(found)
@@ -181,10 +185,10 @@ fn newest(info: &[Column], group: &[usize], step: usize) -> Result<Option<usize>
 
 /// Returns the labels of a base series plus the data labels of its info series, or `None` if the label
 /// matchers exclude the series.
-fn enriched(
+fn enrich_labels(
     base: &Labels,
     sources: &[usize],
-    info: &[Column],
+    info: &[SeriesColumn],
     matchers: &InfoMatchers,
     is_info: bool,
 ) -> Result<Option<Labels>> {
@@ -193,8 +197,8 @@ fn enriched(
     }
     let mut added = Labels::empty().to_builder();
     for source in sources {
-        for (name, value) in info[*source].labels.iter().filter(|(name, _)| matchers.wants(name)) {
-            if added.get(name).is_some_and(|known| known != value) {
+        for (name, value) in info[*source].labels.iter().filter(|(name, _)| matchers.includes_label(name)) {
+            if added.get(name).is_some_and(|existing| existing != value) {
                 return Err(EvalError::Execution(format!("conflicting label: {name}")));
             }
             if base.get(name).is_none() {
@@ -202,7 +206,7 @@ fn enriched(
             }
         }
     }
-    if sources.is_empty() && !matchers.match_empty() {
+    if sources.is_empty() && !matchers.all_match_empty() {
         return Ok(None);
     }
     let mut builder = base.to_builder();

@@ -3,11 +3,11 @@
 
 use crate::ast::{Expr, ExprKind};
 use crate::functions::Function;
-use crate::value::{Column, QueryValue, is_absent};
+use crate::value::{QueryValue, SeriesColumn, is_absent};
 
 /// Returns whether evaluating `expr` once and repeating the result is both correct and cheaper than
 /// evaluating every step.
-pub(super) fn is_worth_once(expr: &Expr) -> bool {
+pub(super) fn should_evaluate_once(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Number(_)
         | ExprKind::String(_)
@@ -21,7 +21,7 @@ pub(super) fn is_worth_once(expr: &Expr) -> bool {
 /// Returns whether `expr` has the same value at every step. The planner uses this to set
 /// [`Remote::fixed`](crate::ast::Remote::fixed).
 #[must_use]
-pub fn is_fixed(expr: &Expr) -> bool {
+pub fn is_step_invariant(expr: &Expr) -> bool {
     is_invariant(expr)
 }
 
@@ -60,9 +60,9 @@ fn is_invariant(expr: &Expr) -> bool {
         ExprKind::Call(call) => {
             // `timestamp` of a selector returns sample timestamps, which `@` fixes. For any other argument,
             // it returns the step time.
-            let of_samples = call.func == Function::Timestamp
+            let is_sample_timestamp = call.func == Function::Timestamp
                 && call.args.first().is_some_and(|arg| matches!(arg.kind, ExprKind::VectorSelector(_)));
-            (of_samples || !depends_on_time(call.func)) && call.args.iter().all(is_invariant)
+            (is_sample_timestamp || !depends_on_time(call.func)) && call.args.iter().all(is_invariant)
         }
         ExprKind::VectorSelector(selector) => selector.at.is_some(),
         ExprKind::MatrixSelector(matrix) => matrix.selector.at.is_some(),
@@ -71,34 +71,34 @@ fn is_invariant(expr: &Expr) -> bool {
 }
 
 fn has_remote(expr: &Expr) -> bool {
-    any(expr, &mut |expr| matches!(expr.kind, ExprKind::Remote(_)))
+    any_node(expr, &mut |expr| matches!(expr.kind, ExprKind::Remote(_)))
 }
 
 fn reads_samples(expr: &Expr) -> bool {
-    let reads = |kind: &ExprKind| {
+    let is_read = |kind: &ExprKind| {
         matches!(kind, ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) | ExprKind::Remote(_))
     };
-    any(expr, &mut |expr| reads(&expr.kind))
+    any_node(expr, &mut |expr| is_read(&expr.kind))
 }
 
-fn any(expr: &Expr, found: &mut impl FnMut(&Expr) -> bool) -> bool {
-    if found(expr) {
+fn any_node(expr: &Expr, predicate: &mut impl FnMut(&Expr) -> bool) -> bool {
+    if predicate(expr) {
         return true;
     }
     match &expr.kind {
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => any(inner, found),
-        ExprKind::Binary(binary) => any(&binary.lhs, found) || any(&binary.rhs, found),
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => any_node(inner, predicate),
+        ExprKind::Binary(binary) => any_node(&binary.lhs, predicate) || any_node(&binary.rhs, predicate),
         ExprKind::Aggregate(a) => {
-            any(&a.expr, found) || a.param.as_ref().is_some_and(|param| any(param, found))
+            any_node(&a.expr, predicate) || a.param.as_ref().is_some_and(|param| any_node(param, predicate))
         }
-        ExprKind::Call(call) => call.args.iter().any(|arg| any(arg, found)),
-        ExprKind::Subquery(subquery) => any(&subquery.expr, found),
+        ExprKind::Call(call) => call.args.iter().any(|arg| any_node(arg, predicate)),
+        ExprKind::Subquery(subquery) => any_node(&subquery.expr, predicate),
         _ => false,
     }
 }
 
 /// Repeats a single-step value for `steps` steps.
-pub(super) fn repeat(value: QueryValue, steps: usize) -> QueryValue {
+pub(super) fn repeat_for_steps(value: QueryValue, steps: usize) -> QueryValue {
     match value {
         QueryValue::Scalar(values) => {
             QueryValue::Scalar(vec![values.first().copied().unwrap_or(f64::NAN); steps])
@@ -110,7 +110,7 @@ pub(super) fn repeat(value: QueryValue, steps: usize) -> QueryValue {
     }
 }
 
-fn repeat_column(mut column: Column, steps: usize) -> Column {
+fn repeat_column(mut column: SeriesColumn, steps: usize) -> SeriesColumn {
     let first = column.floats.first().copied().unwrap_or(crate::value::ABSENT);
     column.floats.clear();
     column.floats.resize(steps, first);
@@ -121,8 +121,8 @@ fn repeat_column(mut column: Column, steps: usize) -> Column {
 }
 
 /// Returns a copy of `column` that has only its first step.
-pub(super) fn first_step(column: &Column) -> Column {
-    Column {
+pub(super) fn first_step(column: &SeriesColumn) -> SeriesColumn {
+    SeriesColumn {
         labels: column.labels.clone(),
         drop_name: column.drop_name,
         floats: column.floats.iter().take(1).copied().collect(),

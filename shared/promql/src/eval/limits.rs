@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::{EvalError, Evaluator, Result};
 use crate::histogram::sample_weight;
-use crate::value::{Column, QueryValue, is_absent};
+use crate::value::{QueryValue, SeriesColumn, is_absent};
 
 /// The cells allowed per sample of the limit. A cell is half the size of a sample, and columns may be sparse.
 const CELLS_PER_SAMPLE: u64 = 4;
@@ -14,7 +14,7 @@ const MIN_CELL_LIMIT: u64 = 4 << 20;
 
 impl Evaluator<'_> {
     pub(super) fn check_cancelled(&self) -> Result<()> {
-        self.storage.between();
+        self.storage.yield_point();
         match &self.options.cancelled {
             Some(flag) if flag.load(Ordering::Relaxed) => Err(EvalError::Cancelled("expression evaluation")),
             _ => Ok(()),
@@ -22,10 +22,10 @@ impl Evaluator<'_> {
     }
 
     /// Adds `samples` to the samples in memory, and fails if the total exceeds the limit.
-    pub(super) fn charge(&mut self, samples: u64) -> Result<()> {
-        self.live += samples;
-        self.stats.peak_samples = self.stats.peak_samples.max(self.live);
-        if self.live > self.options.max_samples {
+    pub(super) fn charge_samples(&mut self, samples: u64) -> Result<()> {
+        self.live_samples += samples;
+        self.stats.peak_samples = self.stats.peak_samples.max(self.live_samples);
+        if self.live_samples > self.options.max_samples {
             return Err(EvalError::TooManySamples("query execution"));
         }
         Ok(())
@@ -43,17 +43,17 @@ impl Evaluator<'_> {
 }
 
 /// Returns the number of samples that a series counts toward the limit.
-pub(super) fn held_by(column: &Column) -> u64 {
+pub(super) fn column_sample_count(column: &SeriesColumn) -> u64 {
     let floats = column.floats.iter().filter(|value| !is_absent(**value)).count() as u64;
     floats + column.histograms.iter().map(|(_, histogram)| sample_weight(histogram)).sum::<u64>()
 }
 
 /// Returns the number of samples that a value counts toward the limit.
-pub(super) fn held(value: &QueryValue) -> u64 {
+pub(super) fn value_sample_count(value: &QueryValue) -> u64 {
     match value {
         QueryValue::Scalar(values) => values.len() as u64,
         QueryValue::String(_) => 0,
-        QueryValue::Vector(columns) => columns.iter().map(held_by).sum(),
+        QueryValue::Vector(columns) => columns.iter().map(column_sample_count).sum(),
         QueryValue::Matrix(series) => series
             .iter()
             .map(|(_, points)| {

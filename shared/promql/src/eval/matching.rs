@@ -6,56 +6,61 @@ use smallvec::SmallVec;
 use tricord_model::{Labels, METRIC_NAME};
 use tricord_series::FloatOperator;
 
-use super::binary::{Cell, changes_schema, operate};
+use super::binary::{StepValue, apply_operator, changes_metric_schema};
 use super::naming::is_metric_schema_label;
 use super::{DUPLICATE_LABELSET, EvalError, Evaluator, Result};
-use crate::ast::{Binary, BinaryOp, Cardinality, Matching, Pos};
+use crate::ast::{Binary, BinaryOp, Cardinality, Pos, VectorMatching};
 use crate::kernels::math::float_operator;
-use crate::value::{ABSENT, Column, is_absent};
+use crate::value::{ABSENT, SeriesColumn, is_absent};
 
 /// Returns the labels that a series is matched on.
-fn signature(labels: &Labels, matching: &Matching) -> Labels {
-    let named = |name: &str| matching.labels.iter().any(|label| label == name);
+fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
+    let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
     match matching.on {
-        true => labels.filtered(named),
-        false => labels.filtered(|name| name != METRIC_NAME && !named(name)),
+        true => labels.filtered(is_listed),
+        false => labels.filtered(|name| name != METRIC_NAME && !is_listed(name)),
     }
 }
 
 /// The series from both operands that have the same signature.
 #[derive(Debug, Default)]
-struct Group {
-    lhs: Places,
-    rhs: Places,
+struct MatchGroup {
+    lhs: SeriesIndexes,
+    rhs: SeriesIndexes,
 }
 
 /// Series indexes. One is stored inline, because most groups have one series on each side.
-type Places = SmallVec<[usize; 1]>;
+type SeriesIndexes = SmallVec<[usize; 1]>;
 
 type FastMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
-fn group(lhs: &[Column], rhs: &[Column], matching: &Matching) -> Vec<Group> {
-    let mut places: FastMap<Labels, usize> = FastMap::default();
-    places.reserve(lhs.len());
-    let mut groups: Vec<Group> = Vec::with_capacity(lhs.len());
+fn group_by_signature(
+    lhs: &[SeriesColumn],
+    rhs: &[SeriesColumn],
+    matching: &VectorMatching,
+) -> Vec<MatchGroup> {
+    let mut index_by_labels: FastMap<Labels, usize> = FastMap::default();
+    index_by_labels.reserve(lhs.len());
+    let mut groups: Vec<MatchGroup> = Vec::with_capacity(lhs.len());
     for (columns, is_left) in [(lhs, true), (rhs, false)] {
-        for (at, column) in columns.iter().enumerate() {
-            let place = *places.entry(signature(&column.labels, matching)).or_insert_with(|| {
-                groups.push(Group::default());
-                groups.len() - 1
-            });
-            let side = if is_left { &mut groups[place].lhs } else { &mut groups[place].rhs };
-            side.push(at);
+        for (index, column) in columns.iter().enumerate() {
+            let group_index =
+                *index_by_labels.entry(signature(&column.labels, matching)).or_insert_with(|| {
+                    groups.push(MatchGroup::default());
+                    groups.len() - 1
+                });
+            let side = if is_left { &mut groups[group_index].lhs } else { &mut groups[group_index].rhs };
+            side.push(index);
         }
     }
     groups
 }
 
-fn has_value(column: &Column, step: usize) -> bool {
+fn has_value(column: &SeriesColumn, step: usize) -> bool {
     !is_absent(column.floats[step]) || column.histogram_at(step).is_some()
 }
 
-fn presence(columns: &[Column], steps: usize) -> Vec<bool> {
+fn steps_with_values(columns: &[SeriesColumn], steps: usize) -> Vec<bool> {
     let mut present = vec![false; steps];
     for column in columns {
         for (step, flag) in present.iter_mut().enumerate() {
@@ -67,39 +72,41 @@ fn presence(columns: &[Column], steps: usize) -> Vec<bool> {
 }
 
 /// Collects result columns by label set, and rejects a second value for the same label set and step.
-pub(super) struct Output {
+pub(super) struct OutputColumns {
     steps: usize,
-    places: FastMap<Labels, usize>,
-    columns: Vec<Column>,
+    index_by_labels: FastMap<Labels, usize>,
+    columns: Vec<SeriesColumn>,
 }
 
-impl Output {
+impl OutputColumns {
     pub(super) fn new(steps: usize) -> Self {
-        Self { steps, places: FastMap::default(), columns: vec![] }
+        Self { steps, index_by_labels: FastMap::default(), columns: vec![] }
     }
 
-    pub(super) fn place(&mut self, labels: &Labels, drop_name: bool) -> usize {
-        if let Some(place) = self.places.get(labels) {
-            return *place;
+    pub(super) fn column_index(&mut self, labels: &Labels, drop_name: bool) -> usize {
+        if let Some(index) = self.index_by_labels.get(labels) {
+            return *index;
         }
         let floats = vec![ABSENT; self.steps];
-        self.columns.push(Column { labels: labels.clone(), drop_name, floats, histograms: vec![] });
-        self.places.insert(labels.clone(), self.columns.len() - 1);
+        self.columns.push(SeriesColumn { labels: labels.clone(), drop_name, floats, histograms: vec![] });
+        self.index_by_labels.insert(labels.clone(), self.columns.len() - 1);
         self.columns.len() - 1
     }
 
-    pub(super) fn put(&mut self, place: usize, step: usize, cell: Cell) -> Result<()> {
-        let column = &mut self.columns[place];
-        let may_be_taken = column.histograms.last().is_some_and(|(at, _)| *at as usize >= step);
-        let taken = may_be_taken && column.histograms.iter().any(|(at, _)| *at as usize == step);
-        if taken || !is_absent(column.floats[step]) {
+    pub(super) fn insert(&mut self, index: usize, step: usize, value: StepValue) -> Result<()> {
+        let column = &mut self.columns[index];
+        let may_have_histogram =
+            column.histograms.last().is_some_and(|(histogram_step, _)| *histogram_step as usize >= step);
+        let has_histogram = may_have_histogram
+            && column.histograms.iter().any(|(histogram_step, _)| *histogram_step as usize == step);
+        if has_histogram || !is_absent(column.floats[step]) {
             return Err(EvalError::Execution(DUPLICATE_LABELSET.to_owned()));
         }
-        cell.put(column, step);
+        value.write_to(column, step);
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> Vec<Column> {
+    pub(super) fn finish(mut self) -> Vec<SeriesColumn> {
         for column in &mut self.columns {
             column.histograms.sort_by_key(|(step, _)| *step);
         }
@@ -109,67 +116,89 @@ impl Output {
 }
 
 /// One operand at one step: either the value of a series or a fill value.
-struct Operand<'a> {
+struct JoinOperand<'a> {
     /// The index of the series within its side, or [`FILL_INDEX`].
-    number: usize,
+    index: usize,
     labels: &'a Labels,
-    cell: Cell,
+    value: StepValue,
 }
 
 /// The index that marks a fill value. Its labels are derived from the series on the other side.
-const FILLED: usize = usize::MAX;
+const FILL_INDEX: usize = usize::MAX;
 
 impl Evaluator<'_> {
-    pub(super) fn vector_vector(
+    pub(super) fn eval_vector_vector(
         &mut self,
         binary: &Binary,
-        lhs: Vec<Column>,
-        rhs: Vec<Column>,
+        lhs: Vec<SeriesColumn>,
+        rhs: Vec<SeriesColumn>,
         steps: usize,
         pos: Pos,
-    ) -> Result<Vec<Column>> {
+    ) -> Result<Vec<SeriesColumn>> {
         let default = default_matching(binary.op);
         let matching = binary.matching.as_ref().unwrap_or(&default);
-        let groups = group(&lhs, &rhs, matching);
+        let groups = group_by_signature(&lhs, &rhs, matching);
         if binary.op.is_set() {
-            return set_operation(binary.op, lhs, &rhs, &groups, steps);
+            return eval_set_operator(binary.op, lhs, &rhs, &groups, steps);
         }
         let swapped = matching.card == Cardinality::OneToMany;
         // Each series on the "many" side matches at most one series on the "one" side.
         let (many, one) = if swapped { (&rhs, &lhs) } else { (&lhs, &rhs) };
-        let (in_many, in_one) = (presence(many, steps), presence(one, steps));
-        let fills = matching.fill_left.is_some() || matching.fill_right.is_some();
+        let (many_present, one_present) = (steps_with_values(many, steps), steps_with_values(one, steps));
+        let has_fill = matching.fill_left.is_some() || matching.fill_right.is_some();
         let active: Vec<bool> = (0..steps)
-            .map(|step| if fills { in_many[step] || in_one[step] } else { in_many[step] && in_one[step] })
+            .map(|step| {
+                if has_fill {
+                    many_present[step] || one_present[step]
+                } else {
+                    many_present[step] && one_present[step]
+                }
+            })
             .collect();
-        let mut join =
-            Join { binary, matching, swapped, pos, output: Output::new(steps), results: FastMap::default() };
+        let mut join = VectorJoin {
+            binary,
+            matching,
+            swapped,
+            pos,
+            output: OutputColumns::new(steps),
+            output_by_pair: FastMap::default(),
+        };
         // Report the error that Prometheus would: the one at the earliest step, and within a step an error on
         // the "one" side first.
-        let mut refused: Option<(usize, bool, EvalError)> = None;
+        let mut first_error: Option<(usize, bool, EvalError)> = None;
         for group in &groups {
             self.check_cancelled()?;
-            let (of_many, of_one) = if swapped { (&group.rhs, &group.lhs) } else { (&group.lhs, &group.rhs) };
-            if !fills
-                && join.whole_columns((many, of_many), (one, of_one), self.options.delayed_name_removal)?
+            let (many_indexes, one_indexes) =
+                if swapped { (&group.rhs, &group.lhs) } else { (&group.lhs, &group.rhs) };
+            if !has_fill
+                && join.try_join_columns(
+                    (many, many_indexes),
+                    (one, one_indexes),
+                    self.options.delayed_name_removal,
+                )?
             {
                 continue;
             }
             for (step, _) in active.iter().enumerate().filter(|(_, active)| **active) {
-                if refused.as_ref().is_some_and(|(first, _, _)| step > *first) {
+                if first_error.as_ref().is_some_and(|(first, _, _)| step > *first) {
                     break;
                 }
-                if let Err(error) = self.join_step(&mut join, (many, of_many), (one, of_one), step) {
-                    let ambiguous_one = of_one.iter().filter(|at| has_value(&one[**at], step)).count() > 1;
-                    let place = (step, !ambiguous_one);
-                    if refused.as_ref().is_none_or(|(step, later, _)| place < (*step, *later)) {
-                        refused = Some((place.0, place.1, error));
+                if let Err(error) = self.join_step(&mut join, (many, many_indexes), (one, one_indexes), step)
+                {
+                    let ambiguous_one =
+                        one_indexes.iter().filter(|index| has_value(&one[**index], step)).count() > 1;
+                    let priority = (step, !ambiguous_one);
+                    if first_error
+                        .as_ref()
+                        .is_none_or(|(step, is_many_side, _)| priority < (*step, *is_many_side))
+                    {
+                        first_error = Some((priority.0, priority.1, error));
                     }
                     break;
                 }
             }
         }
-        match refused {
+        match first_error {
             Some((_, _, error)) => Err(error),
             None => Ok(join.output.finish()),
         }
@@ -177,38 +206,38 @@ impl Evaluator<'_> {
 
     fn join_step(
         &mut self,
-        join: &mut Join<'_>,
-        (many, of_many): (&[Column], &[usize]),
-        (one, of_one): (&[Column], &[usize]),
+        join: &mut VectorJoin<'_>,
+        (many, many_indexes): (&[SeriesColumn], &[usize]),
+        (one, one_indexes): (&[SeriesColumn], &[usize]),
         step: usize,
     ) -> Result<()> {
         let matching = join.matching;
-        let mut present = of_one.iter().filter(|at| has_value(&one[**at], step));
+        let mut present = one_indexes.iter().filter(|index| has_value(&one[**index], step));
         let single = present.next().copied();
         if let (Some(first), Some(second)) = (single, present.next()) {
-            return Err(duplicate_match(&one[first], &one[*second], matching));
+            return Err(duplicate_match_error(&one[first], &one[*second], matching));
         }
         // As in Prometheus, `group_right` does not swap the fill values: `fill_left` always fills the "many"
         // side.
         let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
-        let matched = &mut Places::new();
-        for at in of_many.iter().filter(|at| has_value(&many[**at], step)) {
-            let left = operand(many, *at, step);
-            let filled;
+        let matched = &mut SeriesIndexes::new();
+        for index in many_indexes.iter().filter(|index| has_value(&many[**index], step)) {
+            let left = operand_at(many, *index, step);
+            let fill_labels;
             let right = match (single, fill_one) {
-                (Some(number), _) => operand(one, number, step),
+                (Some(index), _) => operand_at(one, index, step),
                 (None, Some(fill)) => {
-                    filled = match_labels(left.labels, matching);
-                    Operand { number: FILLED, labels: &filled, cell: Cell::Float(fill) }
+                    fill_labels = match_labels(left.labels, matching);
+                    JoinOperand { index: FILL_INDEX, labels: &fill_labels, value: StepValue::Float(fill) }
                 }
                 (None, None) => continue,
             };
             self.join_pair(join, &left, &right, step, matched)?;
         }
-        if let (Some(fill), Some(number), true) = (fill_many, single, matched.is_empty()) {
-            let right = operand(one, number, step);
+        if let (Some(fill), Some(index), true) = (fill_many, single, matched.is_empty()) {
+            let right = operand_at(one, index, step);
             let labels = match_labels(right.labels, matching);
-            let left = Operand { number: FILLED, labels: &labels, cell: Cell::Float(fill) };
+            let left = JoinOperand { index: FILL_INDEX, labels: &labels, value: StepValue::Float(fill) };
             self.join_pair(join, &left, &right, step, matched)?;
         }
         Ok(())
@@ -216,123 +245,138 @@ impl Evaluator<'_> {
 
     fn join_pair(
         &mut self,
-        join: &mut Join<'_>,
-        many: &Operand<'_>,
-        one: &Operand<'_>,
+        join: &mut VectorJoin<'_>,
+        many: &JoinOperand<'_>,
+        one: &JoinOperand<'_>,
         step: usize,
-        matched: &mut Places,
+        matched: &mut SeriesIndexes,
     ) -> Result<()> {
         let binary = join.binary;
-        let (lhs, rhs) = if join.swapped { (&one.cell, &many.cell) } else { (&many.cell, &one.cell) };
-        let Some((cell, keep)) = operate(binary.op, lhs, rhs, join.pos, &mut self.notes) else {
+        let (lhs, rhs) = if join.swapped { (&one.value, &many.value) } else { (&many.value, &one.value) };
+        let Some((value, keep)) = apply_operator(binary.op, lhs, rhs, join.pos, &mut self.annotations) else {
             return Ok(());
         };
-        let place = join.place(many, one, self.options.delayed_name_removal);
+        let output_index = join.resolve_output_index(many, one, self.options.delayed_name_removal);
         let one_to_one = join.matching.card == Cardinality::OneToOne;
         if one_to_one && !matched.is_empty() {
             let text =
                 "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)";
             return Err(EvalError::Execution(text.to_owned()));
         }
-        if !one_to_one && matched.contains(&place) {
+        if !one_to_one && matched.contains(&output_index) {
             let text = "multiple matches for labels: grouping labels must ensure unique matches";
             return Err(EvalError::Execution(text.to_owned()));
         }
-        matched.push(place);
+        matched.push(output_index);
         match (binary.return_bool, keep) {
-            (true, keep) => join.output.put(place, step, Cell::Float(f64::from(u8::from(keep)))),
-            (false, true) => join.output.put(place, step, cell),
+            (true, keep) => {
+                join.output.insert(output_index, step, StepValue::Float(f64::from(u8::from(keep))))
+            }
+            (false, true) => join.output.insert(output_index, step, value),
             (false, false) => Ok(()),
         }
     }
 }
 
 /// The state of one vector-vector operation.
-struct Join<'a> {
+struct VectorJoin<'a> {
     binary: &'a Binary,
-    matching: &'a Matching,
+    matching: &'a VectorMatching,
     /// Whether the "many" side is on the right.
     swapped: bool,
     pos: Pos,
-    output: Output,
+    output: OutputColumns,
     /// Caches the output column index for each pair of series indexes.
-    results: FastMap<(usize, usize), usize>,
+    output_by_pair: FastMap<(usize, usize), usize>,
 }
 
-impl Join<'_> {
+impl VectorJoin<'_> {
     /// Fast path that joins a group one column at a time. Returns `false` without writing any values if the
     /// group must be joined step by step, which is the case if it has histograms or if several series could
     /// produce the same output.
-    fn whole_columns(
+    fn try_join_columns(
         &mut self,
-        (many, of_many): (&[Column], &[usize]),
-        (one, of_one): (&[Column], &[usize]),
+        (many, many_indexes): (&[SeriesColumn], &[usize]),
+        (one, one_indexes): (&[SeriesColumn], &[usize]),
         delayed: bool,
     ) -> Result<bool> {
-        let [at_one] = *of_one else { return Ok(of_one.is_empty()) };
+        let [one_index] = *one_indexes else { return Ok(one_indexes.is_empty()) };
         let Some(operator) = float_operator(self.binary.op, self.binary.return_bool) else {
             return Ok(false);
         };
-        let ambiguous = self.matching.card == Cardinality::OneToOne && of_many.len() > 1;
-        let of_floats = |column: &Column| column.histograms.is_empty();
-        let one = &one[at_one];
-        if ambiguous || !of_floats(one) || !of_many.iter().all(|at| of_floats(&many[*at])) {
+        let ambiguous = self.matching.card == Cardinality::OneToOne && many_indexes.len() > 1;
+        let is_float_only = |column: &SeriesColumn| column.histograms.is_empty();
+        let one = &one[one_index];
+        if ambiguous || !is_float_only(one) || !many_indexes.iter().all(|index| is_float_only(&many[*index]))
+        {
             return Ok(false);
         }
-        let mut places: SmallVec<[(usize, usize); 4]> = SmallVec::new();
-        for at in of_many.iter().copied().filter(|at| overlap(&many[*at], one)) {
-            let left = Operand { number: at, labels: &many[at].labels, cell: Cell::Float(0.0) };
-            let right = Operand { number: at_one, labels: &one.labels, cell: Cell::Float(0.0) };
-            places.push((self.place(&left, &right, delayed), at));
+        let mut targets: SmallVec<[(usize, usize); 4]> = SmallVec::new();
+        for many_index in
+            many_indexes.iter().copied().filter(|many_index| have_common_step(&many[*many_index], one))
+        {
+            let left = JoinOperand {
+                index: many_index,
+                labels: &many[many_index].labels,
+                value: StepValue::Float(0.0),
+            };
+            let right = JoinOperand { index: one_index, labels: &one.labels, value: StepValue::Float(0.0) };
+            targets.push((self.resolve_output_index(&left, &right, delayed), many_index));
         }
-        places.sort_unstable();
-        if places.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        targets.sort_unstable();
+        if targets.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return Ok(false);
         }
-        for (place, at) in places {
-            self.whole_column(operator, place, &many[at], one)?;
+        for (output_index, many_index) in targets {
+            self.join_column(operator, output_index, &many[many_index], one)?;
         }
         Ok(true)
     }
 
-    fn whole_column(
+    fn join_column(
         &mut self,
         operator: FloatOperator,
-        place: usize,
-        many: &Column,
-        one: &Column,
+        output_index: usize,
+        many: &SeriesColumn,
+        one: &SeriesColumn,
     ) -> Result<()> {
         let (lhs, rhs) = if self.swapped { (one, many) } else { (many, one) };
         let pairs = lhs.floats.iter().zip(&rhs.floats).enumerate();
         for (step, (a, b)) in pairs.filter(|(_, (a, b))| !is_absent(**a) && !is_absent(**b)) {
             let Some(value) = operator.apply(*a, *b, *a) else { continue };
-            self.output.put(place, step, Cell::Float(value))?;
+            self.output.insert(output_index, step, StepValue::Float(value))?;
         }
         Ok(())
     }
 
-    fn place(&mut self, many: &Operand<'_>, one: &Operand<'_>, delayed: bool) -> usize {
-        let key = (many.number, one.number);
-        if let Some(place) = self.results.get(&key) {
-            return *place;
+    fn resolve_output_index(
+        &mut self,
+        many: &JoinOperand<'_>,
+        one: &JoinOperand<'_>,
+        delayed: bool,
+    ) -> usize {
+        let key = (many.index, one.index);
+        if let Some(index) = self.output_by_pair.get(&key) {
+            return *index;
         }
         let labels = self.result_labels(many.labels, one.labels, delayed);
-        let place = self.output.place(&labels, self.binary.return_bool);
-        self.results.insert(key, place);
-        place
+        let index = self.output.column_index(&labels, self.binary.return_bool);
+        self.output_by_pair.insert(key, index);
+        index
     }
 
     fn result_labels(&self, many: &Labels, one: &Labels, delayed: bool) -> Labels {
-        let drops = changes_schema(self.binary.op) || (self.binary.return_bool && !delayed);
-        let named = |name: &str| self.matching.labels.iter().any(|label| label == name);
+        let drops_schema = changes_metric_schema(self.binary.op) || (self.binary.return_bool && !delayed);
+        let is_listed = |name: &str| self.matching.labels.iter().any(|label| label == name);
         let one_to_one = self.matching.card == Cardinality::OneToOne;
-        let kept = many.filtered(|name| {
-            (!drops || !is_metric_schema_label(name)) && (!one_to_one || named(name) == self.matching.on)
+        let labels = many.filtered(|name| {
+            (!drops_schema || !is_metric_schema_label(name))
+                && (!one_to_one || is_listed(name) == self.matching.on)
         });
         if self.matching.include.is_empty() {
-            return kept;
+            return labels;
         }
-        let mut builder = kept.to_builder();
+        let mut builder = labels.to_builder();
         for name in &self.matching.include {
             builder.set(name, one.get(name).unwrap_or(""));
         }
@@ -341,25 +385,29 @@ impl Join<'_> {
 }
 
 /// Returns whether both series have a float at the same step.
-fn overlap(left: &Column, right: &Column) -> bool {
+fn have_common_step(left: &SeriesColumn, right: &SeriesColumn) -> bool {
     left.floats.iter().zip(&right.floats).any(|(a, b)| !is_absent(*a) && !is_absent(*b))
 }
 
-fn operand(columns: &[Column], number: usize, step: usize) -> Operand<'_> {
-    let column = &columns[number];
-    let cell = match column.histogram_at(step) {
-        Some(histogram) => Cell::Histogram(histogram.clone()),
-        None => Cell::Float(column.floats[step]),
+fn operand_at(columns: &[SeriesColumn], index: usize, step: usize) -> JoinOperand<'_> {
+    let column = &columns[index];
+    let value = match column.histogram_at(step) {
+        Some(histogram) => StepValue::Histogram(histogram.clone()),
+        None => StepValue::Float(column.floats[step]),
     };
-    Operand { number, labels: &column.labels, cell }
+    JoinOperand { index, labels: &column.labels, value }
 }
 
 /// Returns the labels of a fill value, which are the matching labels of the other operand.
-fn match_labels(labels: &Labels, matching: &Matching) -> Labels {
+fn match_labels(labels: &Labels, matching: &VectorMatching) -> Labels {
     signature(labels, matching)
 }
 
-fn duplicate_match(first: &Column, second: &Column, matching: &Matching) -> EvalError {
+fn duplicate_match_error(
+    first: &SeriesColumn,
+    second: &SeriesColumn,
+    matching: &VectorMatching,
+) -> EvalError {
     let side = if matching.card == Cardinality::OneToMany { "left" } else { "right" };
     let group = match_labels(&second.labels, matching);
     EvalError::Execution(format!(
@@ -369,8 +417,8 @@ fn duplicate_match(first: &Column, second: &Column, matching: &Matching) -> Eval
     ))
 }
 
-fn default_matching(op: BinaryOp) -> Matching {
-    Matching {
+fn default_matching(op: BinaryOp) -> VectorMatching {
+    VectorMatching {
         card: if op.is_set() { Cardinality::ManyToMany } else { Cardinality::OneToOne },
         on: false,
         labels: vec![],
@@ -380,50 +428,52 @@ fn default_matching(op: BinaryOp) -> Matching {
     }
 }
 
-fn set_operation(
+fn eval_set_operator(
     op: BinaryOp,
-    lhs: Vec<Column>,
-    rhs: &[Column],
-    groups: &[Group],
+    lhs: Vec<SeriesColumn>,
+    rhs: &[SeriesColumn],
+    groups: &[MatchGroup],
     steps: usize,
-) -> Result<Vec<Column>> {
-    let of = |columns: &[Column], places: &[usize]| {
+) -> Result<Vec<SeriesColumn>> {
+    let present_steps = |columns: &[SeriesColumn], indexes: &[usize]| {
         let mut present = vec![false; steps];
-        for at in places {
-            let column = &columns[*at];
+        for index in indexes {
+            let column = &columns[*index];
             (0..steps).filter(|step| has_value(column, *step)).for_each(|step| present[step] = true);
         }
         present
     };
-    let mut group_of_lhs = vec![0; lhs.len()];
-    let mut group_of_rhs = vec![0; rhs.len()];
-    for (at, group) in groups.iter().enumerate() {
-        group.lhs.iter().for_each(|i| group_of_lhs[*i] = at);
-        group.rhs.iter().for_each(|i| group_of_rhs[*i] = at);
+    let mut lhs_groups = vec![0; lhs.len()];
+    let mut rhs_groups = vec![0; rhs.len()];
+    for (index, group) in groups.iter().enumerate() {
+        group.lhs.iter().for_each(|i| lhs_groups[*i] = index);
+        group.rhs.iter().for_each(|i| rhs_groups[*i] = index);
     }
     let masks: Vec<Vec<bool>> = groups
         .iter()
-        .map(|group| if op == BinaryOp::Or { of(&lhs, &group.lhs) } else { of(rhs, &group.rhs) })
+        .map(|group| {
+            if op == BinaryOp::Or { present_steps(&lhs, &group.lhs) } else { present_steps(rhs, &group.rhs) }
+        })
         .collect();
-    let mut kept: Vec<Column> = Vec::with_capacity(lhs.len());
-    for (column, group) in lhs.into_iter().zip(group_of_lhs) {
+    let mut result: Vec<SeriesColumn> = Vec::with_capacity(lhs.len());
+    for (column, group) in lhs.into_iter().zip(lhs_groups) {
         let mask = &masks[group];
         match op {
-            BinaryOp::And => kept.push(masked(column, |step| mask[step])),
-            BinaryOp::Unless => kept.push(masked(column, |step| !mask[step])),
-            _ => kept.push(column),
+            BinaryOp::And => result.push(retain_steps(column, |step| mask[step])),
+            BinaryOp::Unless => result.push(retain_steps(column, |step| !mask[step])),
+            _ => result.push(column),
         }
     }
     if op == BinaryOp::Or {
-        for (column, group) in rhs.iter().zip(group_of_rhs) {
-            kept.push(masked(column.clone(), |step| !masks[group][step]));
+        for (column, group) in rhs.iter().zip(rhs_groups) {
+            result.push(retain_steps(column.clone(), |step| !masks[group][step]));
         }
     }
-    kept.retain(|column| !column.is_empty());
-    if op == BinaryOp::Or { join_sides(kept) } else { Ok(kept) }
+    result.retain(|column| !column.is_empty());
+    if op == BinaryOp::Or { merge_or_operands(result) } else { Ok(result) }
 }
 
-fn masked(mut column: Column, keep: impl Fn(usize) -> bool) -> Column {
+fn retain_steps(mut column: SeriesColumn, keep: impl Fn(usize) -> bool) -> SeriesColumn {
     for (step, value) in column.floats.iter_mut().enumerate() {
         if !keep(step) {
             *value = ABSENT;
@@ -435,17 +485,17 @@ fn masked(mut column: Column, keep: impl Fn(usize) -> bool) -> Column {
 
 /// Merges the results of `or` into one series per label set. The side with the earliest value determines
 /// whether the metric name is dropped.
-fn join_sides(mut columns: Vec<Column>) -> Result<Vec<Column>> {
-    let first_step = |column: &Column| {
+fn merge_or_operands(mut columns: Vec<SeriesColumn>) -> Result<Vec<SeriesColumn>> {
+    let first_step = |column: &SeriesColumn| {
         let float = column.floats.iter().position(|value| !is_absent(*value)).unwrap_or(usize::MAX);
         column.histograms.first().map_or(float, |(step, _)| float.min(*step as usize))
     };
     let mut earliest: HashMap<Labels, (usize, bool)> = HashMap::with_capacity(columns.len());
     for column in &columns {
         let new = (first_step(column), column.drop_name);
-        let known = earliest.entry(column.labels.clone()).or_insert(new);
-        if new.0 < known.0 {
-            *known = new;
+        let current = earliest.entry(column.labels.clone()).or_insert(new);
+        if new.0 < current.0 {
+            *current = new;
         }
     }
     for column in &mut columns {

@@ -3,7 +3,7 @@
 
 use tricord_model::{Labels, METRIC_NAME};
 
-use crate::value::Column;
+use crate::value::SeriesColumn;
 
 /// Returns whether `name` is the label for the metric name, type or unit.
 #[must_use]
@@ -19,7 +19,7 @@ pub fn drop_metric_schema(labels: &Labels) -> Labels {
 
 /// Drops the column's metric schema labels. If `delayed` is set, only marks them for removal at the end of
 /// the query.
-pub(crate) fn drop_name(column: &mut Column, delayed: bool) {
+pub(crate) fn drop_name(column: &mut SeriesColumn, delayed: bool) {
     column.drop_name = true;
     if !delayed {
         column.labels = drop_metric_schema(&column.labels);

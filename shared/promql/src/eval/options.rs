@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::value::Grid;
+use crate::value::EvalGrid;
 
 /// The settings and limits of an evaluation, and the query that it belongs to.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct EvalOptions {
     pub max_samples: u64,
     /// The grid of the whole query, even if only a part is evaluated. It is used by `@ start()`, `@ end()`,
     /// `start()`, `end()`, `step()` and `range()`.
-    pub query: Grid,
+    pub query: EvalGrid,
     /// The step of subqueries that do not specify one, in milliseconds.
     pub default_subquery_step_ms: i64,
     /// The query text, for converting annotation positions to line and column. Without it, annotations have
@@ -38,7 +38,7 @@ impl EvalOptions {
     /// Creates options with Prometheus' defaults: a 5-minute lookback, 50 million samples and a 1-minute
     /// subquery step.
     #[must_use]
-    pub fn new(query: Grid) -> Self {
+    pub fn new(query: EvalGrid) -> Self {
         Self {
             lookback_ms: 300_000,
             delayed_name_removal: false,

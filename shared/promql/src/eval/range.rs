@@ -3,32 +3,32 @@
 
 use std::sync::Arc;
 
-use tricord_model::{FloatHistogram, Labels, Points, Sample, Value};
+use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
 
 use super::naming::drop_metric_schema;
-use super::selector::{Reference, clean};
-use super::tally::Around;
+use super::selector::{TimeModifiers, remove_stale_markers};
+use super::tally::OuterSteps;
 use super::{EvalError, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
-use crate::eval::duration::{at_ms, resolve_duration_ms};
+use crate::eval::duration::{resolve_at_ms, resolve_duration_ms};
 use crate::functions::Function;
 use crate::histogram::sample_weight;
-use crate::kernels::rate_columns::{RateColumns, Shape};
-use crate::kernels::sliding::Sliding;
-use crate::kernels::{self, KernelContext, Out, Window, extended};
+use crate::kernels::rate_columns::{RateColumns, RateKind};
+use crate::kernels::sliding::SlidingState;
+use crate::kernels::{self, KernelContext, SampleWindow, WindowValue, extended};
 use crate::seasonal::is_seasonal;
-use crate::value::{ABSENT, Column, Grid, QueryValue};
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
 
 /// Samples of one type in columnar form, sorted by timestamp.
 #[derive(Clone, Debug)]
-pub(super) struct Track<T> {
+pub(super) struct SampleColumns<T> {
     pub(super) t_ms: Vec<i64>,
     pub(super) values: Vec<T>,
     /// Either empty or one start timestamp per sample.
     pub(super) start_ms: Vec<i64>,
 }
 
-impl<T> Default for Track<T> {
+impl<T> Default for SampleColumns<T> {
     fn default() -> Self {
         Self { t_ms: vec![], values: vec![], start_ms: vec![] }
     }
@@ -40,27 +40,32 @@ impl<T> Default for Track<T> {
 pub(super) struct RangeSeries {
     pub(super) labels: Labels,
     pub(super) drop_name: bool,
-    pub(super) floats: Track<f64>,
-    pub(super) histograms: Track<Arc<FloatHistogram>>,
+    pub(super) floats: SampleColumns<f64>,
+    pub(super) histograms: SampleColumns<Arc<FloatHistogram>>,
 }
 
 impl RangeSeries {
-    pub(super) fn new(labels: Labels, points: Points) -> Self {
-        let points = clean(points);
-        let mut series =
-            Self { labels, drop_name: false, floats: Track::default(), histograms: Track::default() };
+    pub(super) fn new(labels: Labels, points: SeriesPoints) -> Self {
+        let points = remove_stale_markers(points);
+        let mut series = Self {
+            labels,
+            drop_name: false,
+            floats: SampleColumns::default(),
+            histograms: SampleColumns::default(),
+        };
         if points.histograms.is_empty() {
-            series.floats = Track { t_ms: points.t_ms, values: points.floats, start_ms: points.start_ms };
+            series.floats =
+                SampleColumns { t_ms: points.t_ms, values: points.floats, start_ms: points.start_ms };
             return series;
         }
-        let with_start = !points.start_ms.is_empty();
+        let has_start_times = !points.start_ms.is_empty();
         for sample in points.iter() {
             match sample.value {
-                Value::Float(value) => {
-                    push(&mut series.floats, sample.t_ms, value, sample.start_ms, with_start)
+                SampleValue::Float(value) => {
+                    push_sample(&mut series.floats, sample.t_ms, value, sample.start_ms, has_start_times)
                 }
-                Value::Histogram(h) => {
-                    push(&mut series.histograms, sample.t_ms, h, sample.start_ms, with_start)
+                SampleValue::Histogram(h) => {
+                    push_sample(&mut series.histograms, sample.t_ms, h, sample.start_ms, has_start_times)
                 }
             }
         }
@@ -68,38 +73,38 @@ impl RangeSeries {
     }
 
     /// Returns the number of samples that the series counts toward the limit.
-    pub(super) fn held(&self) -> u64 {
+    pub(super) fn sample_count(&self) -> u64 {
         let histograms = self.histograms.values.iter().map(|histogram| sample_weight(histogram));
         self.floats.t_ms.len() as u64 + histograms.sum::<u64>()
     }
 
     /// Returns all samples in timestamp order.
-    pub(super) fn into_points(self) -> Points {
+    pub(super) fn into_points(self) -> SeriesPoints {
         let mut samples: Vec<Sample> =
             Vec::with_capacity(self.floats.t_ms.len() + self.histograms.t_ms.len());
         for (t_ms, value) in self.floats.t_ms.iter().zip(self.floats.values) {
             samples.push(Sample::float(*t_ms, value));
         }
         for (t_ms, histogram) in self.histograms.t_ms.iter().zip(self.histograms.values) {
-            samples.push(Sample { t_ms: *t_ms, start_ms: 0, value: Value::Histogram(histogram) });
+            samples.push(Sample { t_ms: *t_ms, start_ms: 0, value: SampleValue::Histogram(histogram) });
         }
         samples.sort_by_key(|sample| sample.t_ms);
         samples.into_iter().collect()
     }
 }
 
-fn push<T>(track: &mut Track<T>, t_ms: i64, value: T, start_ms: i64, with_start: bool) {
-    track.t_ms.push(t_ms);
-    track.values.push(value);
-    if with_start {
-        track.start_ms.push(start_ms);
+fn push_sample<T>(columns: &mut SampleColumns<T>, t_ms: i64, value: T, start_ms: i64, has_start_times: bool) {
+    columns.t_ms.push(t_ms);
+    columns.values.push(value);
+    if has_start_times {
+        columns.start_ms.push(start_ms);
     }
 }
 
 /// The resolved range, time modifiers and mode of a range argument.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RangeSpec {
-    reference: Reference,
+    time_modifiers: TimeModifiers,
     range_ms: i64,
     pub(super) mode: RangeMode,
     lookback_ms: i64,
@@ -107,16 +112,16 @@ pub(super) struct RangeSpec {
 
 impl RangeSpec {
     /// Returns the same range, moved `shift_ms` into the past.
-    pub(super) fn earlier(self, ms: i64) -> Self {
-        let offset_ms = self.reference.offset_ms.saturating_add(ms);
-        Self { reference: Reference { offset_ms, ..self.reference }, ..self }
+    pub(super) fn shift_back(self, shift_ms: i64) -> Self {
+        let offset_ms = self.time_modifiers.offset_ms.saturating_add(shift_ms);
+        Self { time_modifiers: TimeModifiers { offset_ms, ..self.time_modifiers }, ..self }
     }
 
     /// Returns the time range of the window at `step`, with an exclusive start and an inclusive end. The
     /// `anchored` and `smoothed` modes extend it by the lookback delta.
     #[inline]
-    pub(super) fn bounds(&self, grid: Grid, step: usize) -> (i64, i64) {
-        let end = self.reference.time(grid, step);
+    pub(super) fn bounds(&self, grid: EvalGrid, step: usize) -> (i64, i64) {
+        let end = self.time_modifiers.time(grid, step);
         let start = end.saturating_sub(self.range_ms);
         match self.mode {
             RangeMode::Default => (start, end),
@@ -130,19 +135,19 @@ impl RangeSpec {
 
 /// Buffers that are reused across series.
 #[derive(Default)]
-struct Scratch {
+struct ScratchBuffers {
     floats: Vec<f64>,
     rates: Option<RateColumns>,
 }
 
 /// The index range of the current window in a [`SampleColumns`]. It only moves forward.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Slide {
+pub(super) struct WindowBounds {
     from: usize,
     to: usize,
 }
 
-impl Slide {
+impl WindowBounds {
     #[inline]
     pub(super) fn advance(&mut self, t_ms: &[i64], after: i64, until: i64) {
         while self.to < t_ms.len() && t_ms[self.to] <= until {
@@ -154,43 +159,47 @@ impl Slide {
     }
 
     #[inline]
-    pub(super) fn of<'a, T>(&self, values: &'a [T]) -> &'a [T] {
+    pub(super) fn slice<'a, T>(&self, values: &'a [T]) -> &'a [T] {
         if values.is_empty() { values } else { &values[self.from..self.to] }
     }
 }
 
 #[inline]
-fn window<'a>(series: &'a RangeSeries, floats: Slide, histograms: Slide) -> Window<'a> {
-    Window {
-        t_ms: floats.of(&series.floats.t_ms),
-        floats: floats.of(&series.floats.values),
-        start_ms: floats.of(&series.floats.start_ms),
-        histogram_t_ms: histograms.of(&series.histograms.t_ms),
-        histograms: histograms.of(&series.histograms.values),
-        histogram_start_ms: histograms.of(&series.histograms.start_ms),
+fn slice_window<'a>(
+    series: &'a RangeSeries,
+    floats: WindowBounds,
+    histograms: WindowBounds,
+) -> SampleWindow<'a> {
+    SampleWindow {
+        t_ms: floats.slice(&series.floats.t_ms),
+        floats: floats.slice(&series.floats.values),
+        start_ms: floats.slice(&series.floats.start_ms),
+        histogram_t_ms: histograms.slice(&series.histograms.t_ms),
+        histograms: histograms.slice(&series.histograms.values),
+        histogram_start_ms: histograms.slice(&series.histograms.start_ms),
     }
 }
 
-fn whole(series: &RangeSeries) -> Window<'_> {
-    let all = |len| Slide { from: 0, to: len };
-    window(series, all(series.floats.t_ms.len()), all(series.histograms.t_ms.len()))
+fn full_window(series: &RangeSeries) -> SampleWindow<'_> {
+    let full_bounds = |len| WindowBounds { from: 0, to: len };
+    slice_window(series, full_bounds(series.floats.t_ms.len()), full_bounds(series.histograms.t_ms.len()))
 }
 
 impl Evaluator<'_> {
     pub(super) fn range_spec(&self, matrix: &MatrixSelector) -> Result<RangeSpec> {
         Ok(RangeSpec {
-            reference: self.reference(&matrix.selector)?,
+            time_modifiers: self.resolve_time_modifiers(&matrix.selector)?,
             range_ms: resolve_duration_ms(&matrix.range, false, self.options)?,
             mode: matrix.selector.mode,
             lookback_ms: self.options.lookback_ms,
         })
     }
 
-    fn matrix_series(
+    fn select_range_series(
         &mut self,
         matrix: &MatrixSelector,
         spec: RangeSpec,
-        grid: Grid,
+        grid: EvalGrid,
     ) -> Result<Vec<RangeSeries>> {
         let (after, _) = spec.bounds(grid, 0);
         let (_, until) = spec.bounds(grid, grid.steps().saturating_sub(1));
@@ -199,22 +208,27 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a range selector at the root of an instant query.
-    pub(super) fn matrix(&mut self, matrix: &MatrixSelector, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_matrix_selector(
+        &mut self,
+        matrix: &MatrixSelector,
+        grid: EvalGrid,
+    ) -> Result<QueryValue> {
         let spec = self.range_spec(matrix)?;
         let mut out = Vec::new();
-        for mut series in self.matrix_series(matrix, spec, grid)? {
+        for mut series in self.select_range_series(matrix, spec, grid)? {
             if spec.mode != RangeMode::Default {
                 let mode = if spec.mode == RangeMode::Anchored { "anchored" } else { "smoothed" };
                 if !series.histograms.t_ms.is_empty() {
                     let text = format!("{mode} modifier is not supported with histograms");
                     return Err(EvalError::Execution(text));
                 }
-                let end = spec.reference.time(grid, 0);
+                let end = spec.time_modifiers.time(grid, 0);
                 let start = end.saturating_sub(spec.range_ms);
                 let floats = &series.floats;
                 let smoothed = spec.mode == RangeMode::Smoothed;
-                let (t_ms, values) = extended::extend(&floats.t_ms, &floats.values, start, end, smoothed);
-                series.floats = Track { t_ms, values, start_ms: vec![] };
+                let (t_ms, values) =
+                    extended::extend_to_boundaries(&floats.t_ms, &floats.values, start, end, smoothed);
+                series.floats = SampleColumns { t_ms, values, start_ms: vec![] };
             }
             let labels = series.labels.clone();
             let points = series.into_points();
@@ -226,36 +240,43 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a function whose argument at `range_index` is a range vector.
-    pub(super) fn range_call(&mut self, call: &Call, at: usize, pos: Pos, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_range_call(
+        &mut self,
+        call: &Call,
+        range_index: usize,
+        pos: Pos,
+        grid: EvalGrid,
+    ) -> Result<QueryValue> {
         if is_seasonal(call.func) {
-            return self.seasonal_call(call, grid);
+            return self.eval_seasonal_call(call, grid);
         }
         let mut scalars = Vec::new();
         for (i, arg) in call.args.iter().enumerate() {
-            if i != at {
+            if i != range_index {
                 scalars.push(self.eval_scalar(arg, grid)?);
             }
         }
-        let arg = call.args[at].without_parens();
-        let (spec, series) = self.range_input(call, arg, grid)?;
-        if self.tally.is_on() {
-            let reads = matches!(arg.kind, ExprKind::MatrixSelector(_));
-            series.iter().for_each(|series| self.tally_windows(series, spec, grid, reads));
+        let arg = call.args[range_index].without_parens();
+        let (spec, series) = self.read_range_arg(call, arg, grid)?;
+        if self.sample_counter.is_enabled() {
+            let is_selector = matches!(arg.kind, ExprKind::MatrixSelector(_));
+            series.iter().for_each(|series| self.count_window_samples(series, spec, grid, is_selector));
         }
         if call.func == Function::AbsentOverTime {
-            return Ok(QueryValue::Vector(absent(arg, &series, spec, grid)));
+            return Ok(QueryValue::Vector(absent_over_time(arg, &series, spec, grid)));
         }
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
-        let mut scratch = Scratch::default();
+        let mut scratch = ScratchBuffers::default();
         // Input samples count toward the limit until their series has been evaluated.
-        self.charge(series.iter().map(RangeSeries::held).sum())?;
+        self.charge_samples(series.iter().map(RangeSeries::sample_count).sum())?;
         for series in series {
             self.check_cancelled()?;
-            let column = self.slide(call, arg, pos, &series, spec, grid, &scalars, &mut scratch)?;
-            self.live -= series.held();
+            let column =
+                self.eval_range_series(call, arg, pos, &series, spec, grid, &scalars, &mut scratch)?;
+            self.live_samples -= series.sample_count();
             if !column.is_empty() {
-                self.charge(super::limits::held_by(&column))?;
+                self.charge_samples(super::limits::column_sample_count(&column))?;
                 columns.push(column);
             }
         }
@@ -266,34 +287,37 @@ impl Evaluator<'_> {
     }
 
     /// Resolves a range selector or subquery argument and returns its range and series.
-    pub(super) fn range_input(
+    pub(super) fn read_range_arg(
         &mut self,
         call: &Call,
         arg: &Expr,
-        grid: Grid,
+        grid: EvalGrid,
     ) -> Result<(RangeSpec, Vec<RangeSeries>)> {
         match &arg.kind {
             ExprKind::MatrixSelector(matrix) => {
                 let spec = self.range_spec(matrix)?;
                 check_mode(call.func, spec.mode)?;
-                let series = self.matrix_series(matrix, spec, grid)?;
+                let series = self.select_range_series(matrix, spec, grid)?;
                 Ok((spec, series))
             }
             ExprKind::Subquery(subquery) => {
                 let offset_ms = resolve_duration_ms(&subquery.offset, true, self.options)?;
                 let spec = RangeSpec {
-                    reference: Reference { at_ms: at_ms(subquery.at, self.options), offset_ms },
+                    time_modifiers: TimeModifiers {
+                        at_ms: resolve_at_ms(subquery.at, self.options),
+                        offset_ms,
+                    },
                     range_ms: resolve_duration_ms(&subquery.range, false, self.options)?,
                     mode: RangeMode::Default,
                     lookback_ms: self.options.lookback_ms,
                 };
-                let around = Around {
+                let outer = OuterSteps {
                     grid,
                     offset_ms,
                     range_ms: spec.range_ms,
-                    fixed: spec.reference.at_ms.is_some(),
+                    has_fixed_time: spec.time_modifiers.at_ms.is_some(),
                 };
-                let series = self.subquery_series(subquery, around)?;
+                let series = self.eval_subquery_series(subquery, outer)?;
                 Ok((spec, series))
             }
             _ => Err(EvalError::BadData("expected a range vector".to_owned())),
@@ -302,43 +326,49 @@ impl Evaluator<'_> {
 
     /// Records each step's sample statistics: the samples in its window, and how many of them are newer than
     /// the previous window.
-    pub(super) fn tally_windows(&mut self, series: &RangeSeries, spec: RangeSpec, grid: Grid, reads: bool) {
-        let (mut floats, mut histograms) = (Slide::default(), Slide::default());
+    pub(super) fn count_window_samples(
+        &mut self,
+        series: &RangeSeries,
+        spec: RangeSpec,
+        grid: EvalGrid,
+        is_selector: bool,
+    ) {
+        let (mut floats, mut histograms) = (WindowBounds::default(), WindowBounds::default());
         for step in 0..grid.steps() {
             let (after, until) = spec.bounds(grid, step);
             floats.advance(&series.floats.t_ms, after, until);
             histograms.advance(&series.histograms.t_ms, after, until);
-            let window = window(series, floats, histograms);
-            let weights =
+            let window = slice_window(series, floats, histograms);
+            let histogram_weight =
                 |from: usize| window.histograms[from..].iter().map(|h| sample_weight(h)).sum::<u64>();
-            let all = window.floats.len() as u64 + weights(0);
-            let new = match (reads, step) {
+            let total = window.floats.len() as u64 + histogram_weight(0);
+            let newly_read = match (is_selector, step) {
                 (false, _) => 0,
-                (true, 0) => all,
-                (true, _) if spec.reference.at_ms.is_some() => 0,
+                (true, 0) => total,
+                (true, _) if spec.time_modifiers.at_ms.is_some() => 0,
                 (true, _) => {
-                    let known = until.saturating_sub(grid.step_ms);
-                    let later = |t_ms: &[i64]| t_ms.partition_point(|t| *t <= known);
-                    let floats = window.t_ms.len() - later(window.t_ms);
-                    floats as u64 + weights(later(window.histogram_t_ms))
+                    let previous_end = until.saturating_sub(grid.step_ms);
+                    let first_new = |t_ms: &[i64]| t_ms.partition_point(|t| *t <= previous_end);
+                    let floats = window.t_ms.len() - first_new(window.t_ms);
+                    floats as u64 + histogram_weight(first_new(window.histogram_t_ms))
                 }
             };
-            self.tally.note(step, all, new);
+            self.sample_counter.record(step, total, newly_read);
         }
     }
 
-    #[allow(clippy::too_many_arguments, reason = "the inputs of one series' pass, all of them borrowed")]
-    fn slide(
+    #[allow(clippy::too_many_arguments, reason = "evaluating one series needs all of these borrowed inputs")]
+    fn eval_range_series(
         &mut self,
         call: &Call,
         arg: &Expr,
         pos: Pos,
         series: &RangeSeries,
         spec: RangeSpec,
-        grid: Grid,
+        grid: EvalGrid,
         scalars: &[Vec<f64>],
-        scratch: &mut Scratch,
-    ) -> Result<Column> {
+        scratch: &mut ScratchBuffers,
+    ) -> Result<SeriesColumn> {
         let steps = grid.steps();
         let keeps_name = matches!(call.func, Function::LastOverTime | Function::FirstOverTime);
         let drop_name = !keeps_name || series.drop_name;
@@ -347,32 +377,32 @@ impl Evaluator<'_> {
             false => series.labels.clone(),
         };
         let name = series.labels.name();
-        let shape = Shape::of(call.func, spec.range_ms).filter(|_| {
-            let starts = self.options.start_timestamps && !series.floats.start_ms.is_empty();
-            spec.mode == RangeMode::Default && series.histograms.t_ms.is_empty() && !starts
+        let rate_kind = RateKind::from_function(call.func, spec.range_ms).filter(|_| {
+            let uses_start_times = self.options.start_timestamps && !series.floats.start_ms.is_empty();
+            spec.mode == RangeMode::Default && series.histograms.t_ms.is_empty() && !uses_start_times
         });
-        if let Some(shape) = shape {
+        if let Some(rate_kind) = rate_kind {
             let windows = || (0..steps).map(|step| spec.bounds(grid, step)).collect();
-            let rates = scratch.rates.get_or_insert_with(|| RateColumns::new(shape, windows()));
-            let floats = rates.of(&series.floats.t_ms, &series.floats.values);
-            let column = Column { labels, drop_name, floats, histograms: vec![] };
-            self.note_non_counter(call.func, name, arg.pos, &column);
+            let rates = scratch.rates.get_or_insert_with(|| RateColumns::new(rate_kind, windows()));
+            let floats = rates.compute(&series.floats.t_ms, &series.floats.values);
+            let column = SeriesColumn { labels, drop_name, floats, histograms: vec![] };
+            self.annotate_non_counter(call.func, name, arg.pos, &column);
             return Ok(column);
         }
-        let mut column = Column { labels, drop_name, floats: vec![ABSENT; steps], histograms: vec![] };
-        let (mut floats, mut histograms) = (Slide::default(), Slide::default());
-        let whole = whole(series);
+        let mut column = SeriesColumn { labels, drop_name, floats: vec![ABSENT; steps], histograms: vec![] };
+        let (mut floats, mut histograms) = (WindowBounds::default(), WindowBounds::default());
+        let all_samples = full_window(series);
         // Sliding state has no benefit if there is only one window.
-        let (mut sliding, mut looked) = (None, steps == 1);
+        let (mut sliding, mut sliding_initialized) = (None, steps == 1);
         for step in 0..steps {
             let (after, until) = spec.bounds(grid, step);
             floats.advance(&series.floats.t_ms, after, until);
             histograms.advance(&series.histograms.t_ms, after, until);
-            let window = window(series, floats, histograms);
+            let window = slice_window(series, floats, histograms);
             if window.is_empty() {
                 continue;
             }
-            let end_ms = spec.reference.time(grid, step);
+            let end_ms = spec.time_modifiers.time(grid, step);
             let mut context = KernelContext {
                 function: call.func,
                 start_ms: end_ms.saturating_sub(spec.range_ms),
@@ -380,48 +410,50 @@ impl Evaluator<'_> {
                 range_ms: spec.range_ms,
                 eval_ms: grid.time(step),
                 mode: spec.mode,
-                params: [param(scalars, 0, step), param(scalars, 1, step)],
+                params: [scalar_param(scalars, 0, step), scalar_param(scalars, 1, step)],
                 start_timestamps: self.options.start_timestamps,
                 name,
                 pos: arg.pos,
                 first_arg_pos: call.args[0].pos,
                 args_pos: args_pos(call, pos),
-                notes: &mut self.notes,
+                annotations: &mut self.annotations,
                 scratch: &mut scratch.floats,
             };
-            if !looked {
-                sliding = Sliding::new(&context, &whole);
-                looked = true;
+            if !sliding_initialized {
+                sliding = SlidingState::new(&context, &all_samples);
+                sliding_initialized = true;
             }
             let value = match &mut sliding {
-                Some(sliding) => sliding.value(&mut context, &window, floats.from, whole.floats),
+                Some(sliding) => sliding.advance(&mut context, &window, floats.from, all_samples.floats),
                 None => kernels::apply(&mut context, &window)?,
             };
             match value {
-                Some(Out::Float(value)) => column.floats[step] = value,
-                Some(Out::Histogram(histogram)) => column.histograms.push((step as u32, Arc::new(histogram))),
-                Some(Out::Shared(histogram)) => column.histograms.push((step as u32, histogram)),
+                Some(WindowValue::Float(value)) => column.floats[step] = value,
+                Some(WindowValue::Histogram(histogram)) => {
+                    column.histograms.push((step as u32, Arc::new(histogram)))
+                }
+                Some(WindowValue::Shared(histogram)) => column.histograms.push((step as u32, histogram)),
                 None => {}
             }
         }
-        self.note_non_counter(call.func, name, arg.pos, &column);
+        self.annotate_non_counter(call.func, name, arg.pos, &column);
         Ok(column)
     }
 
-    fn note_non_counter(&mut self, function: Function, name: &str, pos: Pos, column: &Column) {
-        let counts = matches!(function, Function::Rate | Function::Increase);
+    fn annotate_non_counter(&mut self, function: Function, name: &str, pos: Pos, column: &SeriesColumn) {
+        let expects_counter = matches!(function, Function::Rate | Function::Increase);
         let suffixes = ["_total", "_sum", "_count", "_bucket"];
-        if !counts || name.is_empty() || suffixes.iter().any(|suffix| name.ends_with(suffix)) {
+        if !expects_counter || name.is_empty() || suffixes.iter().any(|suffix| name.ends_with(suffix)) {
             return;
         }
         if column.floats.iter().any(|value| !crate::value::is_absent(*value)) {
-            self.notes.possible_non_counter(pos, name);
+            self.annotations.info_possible_non_counter(pos, name);
         }
     }
 }
 
-fn param(scalars: &[Vec<f64>], which: usize, step: usize) -> f64 {
-    scalars.get(which).and_then(|values| values.get(step)).copied().unwrap_or(f64::NAN)
+fn scalar_param(scalars: &[Vec<f64>], index: usize, step: usize) -> f64 {
+    scalars.get(index).and_then(|values| values.get(step)).copied().unwrap_or(f64::NAN)
 }
 
 fn args_pos(call: &Call, pos: Pos) -> Pos {
@@ -432,7 +464,7 @@ fn args_pos(call: &Call, pos: Pos) -> Pos {
 }
 
 pub(super) fn check_mode(function: Function, mode: RangeMode) -> Result<()> {
-    let (word, allowed): (_, &[&str]) = match mode {
+    let (modifier, allowed): (_, &[&str]) = match mode {
         RangeMode::Default => return Ok(()),
         RangeMode::Anchored => ("anchored", &["changes", "delta", "increase", "rate", "resets"]),
         RangeMode::Smoothed => ("smoothed", &["delta", "increase", "rate"]),
@@ -441,25 +473,32 @@ pub(super) fn check_mode(function: Function, mode: RangeMode) -> Result<()> {
         return Ok(());
     }
     let (list, function) = (allowed.join(", "), function.as_str());
-    Err(EvalError::Execution(format!("{word} modifier can only be used with: {list} - not with {function}")))
+    Err(EvalError::Execution(format!(
+        "{modifier} modifier can only be used with: {list} - not with {function}"
+    )))
 }
 
 /// Returns a series with the value 1 at each step where no input series has a sample in the window.
-fn absent(arg: &Expr, series: &[RangeSeries], spec: RangeSpec, grid: Grid) -> Vec<Column> {
+fn absent_over_time(
+    arg: &Expr,
+    series: &[RangeSeries],
+    spec: RangeSpec,
+    grid: EvalGrid,
+) -> Vec<SeriesColumn> {
     let mut floats = vec![1.0; grid.steps()];
     for series in series {
-        let (mut of_floats, mut of_histograms) = (Slide::default(), Slide::default());
+        let (mut float_bounds, mut histogram_bounds) = (WindowBounds::default(), WindowBounds::default());
         for (step, value) in floats.iter_mut().enumerate() {
             let (after, until) = spec.bounds(grid, step);
-            of_floats.advance(&series.floats.t_ms, after, until);
-            of_histograms.advance(&series.histograms.t_ms, after, until);
-            if !window(series, of_floats, of_histograms).is_empty() {
+            float_bounds.advance(&series.floats.t_ms, after, until);
+            histogram_bounds.advance(&series.histograms.t_ms, after, until);
+            if !slice_window(series, float_bounds, histogram_bounds).is_empty() {
                 *value = ABSENT;
             }
         }
     }
-    let column = Column {
-        labels: super::relabel::labels_of_absence(arg),
+    let column = SeriesColumn {
+        labels: super::relabel::labels_for_absent(arg),
         drop_name: true,
         floats,
         histograms: vec![],

@@ -10,7 +10,7 @@ use super::{EvalError, Evaluator, Result, merge_same_labels, string_arg};
 use crate::ast::{Call, Expr, ExprKind};
 use crate::functions::Function;
 use crate::kernels::natural;
-use crate::value::{Column, Grid, QueryValue};
+use crate::value::{EvalGrid, QueryValue, SeriesColumn};
 
 fn compile(pattern: &str) -> Result<Regex> {
     let invalid =
@@ -21,18 +21,18 @@ fn compile(pattern: &str) -> Result<Regex> {
 /// Expands the capture group references `$1`, `$name` and `${name}` in `template`. `$$` is a literal dollar
 /// sign.
 #[must_use]
-pub fn expand(template: &str, regex: &Regex, captures: &Captures, text: &str) -> String {
+pub fn expand_template(template: &str, regex: &Regex, captures: &Captures, text: &str) -> String {
     let mut out = String::with_capacity(template.len());
     let mut rest = template;
-    while let Some(at) = rest.find('$') {
-        out.push_str(&rest[..at]);
-        rest = &rest[at + 1..];
+    while let Some(offset) = rest.find('$') {
+        out.push_str(&rest[..offset]);
+        rest = &rest[offset + 1..];
         if let Some(tail) = rest.strip_prefix('$') {
             out.push('$');
             rest = tail;
             continue;
         }
-        let Some((name, tail)) = reference(rest) else {
+        let Some((name, tail)) = parse_group_reference(rest) else {
             out.push('$');
             continue;
         };
@@ -41,15 +41,16 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures, text: &str) ->
             Ok(index) => Some(index),
             Err(_) => regex.group_info().to_index(regex_automata::PatternID::ZERO, name),
         };
-        let found = index.and_then(|index| captures.get_group(index)).and_then(|span| text.get(span.range()));
-        out.push_str(found.unwrap_or(""));
+        let captured =
+            index.and_then(|index| captures.get_group(index)).and_then(|span| text.get(span.range()));
+        out.push_str(captured.unwrap_or(""));
     }
     out.push_str(rest);
     out
 }
 
 /// Parses the group name that follows a `$`. Returns the name and the remaining text.
-fn reference(text: &str) -> Option<(&str, &str)> {
+fn parse_group_reference(text: &str) -> Option<(&str, &str)> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     if let Some(inner) = text.strip_prefix('{') {
         let (name, tail) = inner.split_once('}')?;
@@ -67,7 +68,7 @@ fn check_label_name(name: &str, role: &str, function: &str) -> Result<()> {
 }
 
 impl Evaluator<'_> {
-    pub(super) fn label_replace(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_label_replace(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let (target, template) = (string_arg(call.args.get(1))?, string_arg(call.args.get(2))?);
         let (source, pattern) = (string_arg(call.args.get(3))?, string_arg(call.args.get(4))?);
         let regex = compile(pattern)?;
@@ -78,14 +79,14 @@ impl Evaluator<'_> {
             let text = column.labels.get(source).unwrap_or("");
             regex.captures(text, &mut captures);
             if captures.is_match() {
-                let value = expand(template, &regex, &captures, text);
+                let value = expand_template(template, &regex, &captures, text);
                 set_label(column, target, &value);
             }
         }
         merge_same_labels(columns).map(QueryValue::Vector)
     }
 
-    pub(super) fn label_join(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_label_join(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let (target, separator) = (string_arg(call.args.get(1))?, string_arg(call.args.get(2))?);
         let sources = call.args[3..].iter().map(|arg| string_arg(Some(arg))).collect::<Result<Vec<_>>>()?;
         for source in &sources {
@@ -102,7 +103,7 @@ impl Evaluator<'_> {
         merge_same_labels(columns).map(QueryValue::Vector)
     }
 
-    pub(super) fn sort_by_label(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
+    pub(super) fn eval_sort_by_label(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let names = call.args[1..].iter().map(|arg| string_arg(Some(arg))).collect::<Result<Vec<_>>>()?;
         let mut columns = self.eval_columns(&call.args[0], grid)?;
         let compare = |a: &Labels, b: &Labels| {
@@ -120,7 +121,7 @@ impl Evaluator<'_> {
     }
 }
 
-fn set_label(column: &mut Column, name: &str, value: &str) {
+fn set_label(column: &mut SeriesColumn, name: &str, value: &str) {
     let mut builder = column.labels.to_builder();
     builder.set(name, value);
     column.labels = builder.finish();
@@ -131,7 +132,7 @@ fn set_label(column: &mut Column, name: &str, value: &str) {
 
 /// Returns the result labels of `absent` and `absent_over_time`: the labels that the selector sets with a
 /// single equality matcher.
-pub(super) fn labels_of_absence(expr: &Expr) -> Labels {
+pub(super) fn labels_for_absent(expr: &Expr) -> Labels {
     let matchers = match &expr.without_parens().kind {
         ExprKind::VectorSelector(selector) => &selector.matchers,
         ExprKind::MatrixSelector(matrix) => &matrix.selector.matchers,
@@ -155,11 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_name_groups_in_all_forms() {
+    fn expands_numbered_and_named_groups() {
         let regex = compile("(?P<first>[a-z]+)-(\\d+)").unwrap();
         let mut captures = regex.create_captures();
         regex.captures("ab-12", &mut captures);
-        let expand = |template: &str| expand(template, &regex, &captures, "ab-12");
+        let expand = |template: &str| expand_template(template, &regex, &captures, "ab-12");
         assert_eq!(expand("$2:${first}$first"), "12:abab");
         assert_eq!(expand("$$1 $9 $1x ${2}x $"), "$1   12x $");
     }

@@ -8,12 +8,12 @@ use super::naming::drop_metric_schema;
 use super::{EvalError, EvalOptions, EvalStats, Result};
 use crate::ast::{AggregateOp, Expr, ExprKind};
 use crate::functions::Function;
-use crate::value::{Column, Grid, QueryValue, is_absent};
+use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 /// Prometheus' error message for two series with the same label set.
 pub const DUPLICATE_LABELSET: &str = "vector cannot contain metrics with the same labelset";
 
-fn duplicate() -> EvalError {
+fn duplicate_labelset_error() -> EvalError {
     EvalError::Execution(DUPLICATE_LABELSET.to_owned())
 }
 
@@ -22,31 +22,35 @@ fn duplicate() -> EvalError {
 ///
 /// # Errors
 /// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`].
-pub fn require_unique_labels(columns: &[Column]) -> std::result::Result<(), EvalError> {
+pub fn require_unique_labels(columns: &[SeriesColumn]) -> std::result::Result<(), EvalError> {
     // Fast path: series from storage or from another node are already sorted.
     if columns.is_sorted_by(|a, b| a.labels < b.labels) {
         return Ok(());
     }
     let hasher = foldhash::fast::RandomState::default();
     let mut seen = std::collections::HashSet::with_capacity_and_hasher(columns.len(), hasher);
-    if columns.iter().all(|column| seen.insert(&column.labels)) { Ok(()) } else { Err(duplicate()) }
+    if columns.iter().all(|column| seen.insert(&column.labels)) {
+        Ok(())
+    } else {
+        Err(duplicate_labelset_error())
+    }
 }
 
 /// Merges series that have the same label set.
 ///
 /// # Errors
 /// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] if two of them have a value at the same step.
-pub fn merge_same_labels(columns: Vec<Column>) -> std::result::Result<Vec<Column>, EvalError> {
+pub fn merge_same_labels(columns: Vec<SeriesColumn>) -> std::result::Result<Vec<SeriesColumn>, EvalError> {
     if require_unique_labels(&columns).is_ok() {
         return Ok(columns);
     }
-    let mut places: HashMap<Labels, usize> = HashMap::with_capacity(columns.len());
-    let mut merged: Vec<Column> = Vec::with_capacity(columns.len());
+    let mut index_by_labels: HashMap<Labels, usize> = HashMap::with_capacity(columns.len());
+    let mut merged: Vec<SeriesColumn> = Vec::with_capacity(columns.len());
     for column in columns {
-        match places.get(&column.labels) {
-            Some(place) => merge_into(&mut merged[*place], column)?,
+        match index_by_labels.get(&column.labels) {
+            Some(index) => merge_into(&mut merged[*index], column)?,
             None => {
-                places.insert(column.labels.clone(), merged.len());
+                index_by_labels.insert(column.labels.clone(), merged.len());
                 merged.push(column);
             }
         }
@@ -54,10 +58,10 @@ pub fn merge_same_labels(columns: Vec<Column>) -> std::result::Result<Vec<Column
     Ok(merged)
 }
 
-fn merge_into(target: &mut Column, other: Column) -> Result<()> {
+fn merge_into(target: &mut SeriesColumn, other: SeriesColumn) -> Result<()> {
     for (step, value) in other.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value)) {
         if !is_absent(target.floats[step]) {
-            return Err(duplicate());
+            return Err(duplicate_labelset_error());
         }
         target.floats[step] = *value;
     }
@@ -65,11 +69,11 @@ fn merge_into(target: &mut Column, other: Column) -> Result<()> {
         target.histograms.extend(other.histograms);
         target.histograms.sort_by_key(|(step, _)| *step);
         if target.histograms.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-            return Err(duplicate());
+            return Err(duplicate_labelset_error());
         }
     }
     match target.histograms.iter().any(|(step, _)| !is_absent(target.floats[*step as usize])) {
-        true => Err(duplicate()),
+        true => Err(duplicate_labelset_error()),
         false => Ok(()),
     }
 }
@@ -79,7 +83,9 @@ fn merge_into(target: &mut Column, other: Column) -> Result<()> {
 ///
 /// # Errors
 /// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] if two such series have a value at the same step.
-pub fn finish_names(mut columns: Vec<Column>) -> std::result::Result<Vec<Column>, EvalError> {
+pub fn remove_delayed_names(
+    mut columns: Vec<SeriesColumn>,
+) -> std::result::Result<Vec<SeriesColumn>, EvalError> {
     for column in columns.iter_mut().filter(|column| column.drop_name) {
         column.labels = drop_metric_schema(&column.labels);
         column.drop_name = false;
@@ -89,8 +95,8 @@ pub fn finish_names(mut columns: Vec<Column>) -> std::result::Result<Vec<Column>
 
 /// Finalizes the result of a subexpression: drops empty series and sorts by labels. Duplicates are rejected
 /// unless name removal is delayed.
-pub(super) fn finish_part(columns: Vec<Column>, delayed: bool) -> Result<Vec<Column>> {
-    let mut columns: Vec<Column> = columns.into_iter().filter(|column| !column.is_empty()).collect();
+pub(super) fn finish_part(columns: Vec<SeriesColumn>, delayed: bool) -> Result<Vec<SeriesColumn>> {
+    let mut columns: Vec<SeriesColumn> = columns.into_iter().filter(|column| !column.is_empty()).collect();
     columns.sort_by(|a, b| a.labels.cmp(&b.labels));
     if !delayed {
         require_unique_labels(&columns)?;
@@ -104,12 +110,12 @@ pub(super) fn finish_part(columns: Vec<Column>, delayed: bool) -> Result<Vec<Col
 /// # Errors
 /// [`EvalError`] if two series have the same label set or the result exceeds the sample limit.
 pub fn finish_columns(
-    columns: Vec<Column>,
+    columns: Vec<SeriesColumn>,
     expr: &Expr,
-    grid: Grid,
+    grid: EvalGrid,
     options: &EvalOptions,
 ) -> std::result::Result<(QueryValue, EvalStats), EvalError> {
-    let peak_samples = columns.iter().map(super::limits::held_by).sum();
+    let peak_samples = columns.iter().map(super::limits::column_sample_count).sum();
     if peak_samples > options.max_samples {
         return Err(EvalError::TooManySamples("query execution"));
     }
@@ -117,13 +123,14 @@ pub fn finish_columns(
     Ok((value, EvalStats { peak_samples, ..EvalStats::default() }))
 }
 
-pub(super) fn finish(value: QueryValue, expr: &Expr, grid: Grid, delayed: bool) -> Result<QueryValue> {
+pub(super) fn finish(value: QueryValue, expr: &Expr, grid: EvalGrid, delayed: bool) -> Result<QueryValue> {
     match value {
         QueryValue::Vector(columns) => {
-            let columns = if delayed { finish_names(columns)? } else { columns };
-            let mut columns: Vec<Column> = columns.into_iter().filter(|column| !column.is_empty()).collect();
+            let columns = if delayed { remove_delayed_names(columns)? } else { columns };
+            let mut columns: Vec<SeriesColumn> =
+                columns.into_iter().filter(|column| !column.is_empty()).collect();
             require_unique_labels(&columns)?;
-            if grid.steps() > 1 || !has_order(expr) {
+            if grid.steps() > 1 || !has_explicit_order(expr) {
                 columns.sort_by(|a, b| a.labels.cmp(&b.labels));
             }
             Ok(QueryValue::Vector(columns))
@@ -138,10 +145,10 @@ pub(super) fn finish(value: QueryValue, expr: &Expr, grid: Grid, delayed: bool) 
 
 /// Returns whether the expression defines a series order that an instant query must preserve.
 #[must_use]
-pub fn has_order(expr: &Expr) -> bool {
+pub fn has_explicit_order(expr: &Expr) -> bool {
     match &expr.kind {
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => has_order(inner),
-        ExprKind::Binary(binary) => has_order(&binary.lhs) || has_order(&binary.rhs),
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => has_explicit_order(inner),
+        ExprKind::Binary(binary) => has_explicit_order(&binary.lhs) || has_explicit_order(&binary.rhs),
         ExprKind::Aggregate(aggregate) => matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk),
         ExprKind::Call(call) => match call.func {
             Function::Sort | Function::SortDesc | Function::SortByLabel | Function::SortByLabelDesc => true,
@@ -149,7 +156,7 @@ pub fn has_order(expr: &Expr) -> bool {
             | Function::Scalar
             | Function::HistogramQuantile
             | Function::HistogramFraction => false,
-            _ => call.args.iter().any(has_order),
+            _ => call.args.iter().any(has_explicit_order),
         },
         // The planner has already put these columns in the correct order.
         ExprKind::Remote(_) => true,

@@ -7,74 +7,75 @@
 
 use super::duration::resolve_duration_ms;
 use super::naming::drop_metric_schema;
-use super::range::{RangeSeries, RangeSpec, Slide, check_mode};
+use super::range::{RangeSeries, RangeSpec, WindowBounds, check_mode};
 use super::{EvalError, EvalOptions, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};
 use crate::functions::Function;
 use crate::kernels::over_time::median_deviation;
-use crate::seasonal::Seasons;
-use crate::value::{ABSENT, Column, Grid, QueryValue, quantile};
+use crate::seasonal::SeasonalPeriods;
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, quantile};
 
-impl Seasons {
+impl SeasonalPeriods {
     /// Returns a copy of `subquery` for each period, with the offset shifted to that period.
     ///
     /// # Errors
-    /// [`EvalError::BadData`] if a duration is invalid, and the errors of [`Seasons::shifts`].
+    /// [`EvalError::BadData`] if a duration is invalid, and the errors of [`SeasonalPeriods::offsets_ms`].
     pub fn subqueries(self, subquery: &Subquery, options: &EvalOptions) -> Result<Vec<Subquery>> {
         let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;
         let range_ms = resolve_duration_ms(&subquery.range, false, options)?;
-        let earlier = |shift_ms: i64| Subquery {
+        let shift_back = |shift_ms: i64| Subquery {
             offset: Duration::Constant(offset_ms.saturating_add(shift_ms)),
             ..subquery.clone()
         };
-        Ok(self.shifts(range_ms)?.map(earlier).collect())
+        Ok(self.offsets_ms(range_ms)?.map(shift_back).collect())
     }
 }
 
 /// The ranges and input series of all periods.
 #[derive(Default)]
-struct Periods {
+struct PeriodReads {
     /// The range of each period, with the index of the entry in `reads` that contains its samples.
     ranges: Vec<(RangeSpec, usize)>,
     reads: Vec<Vec<RangeSeries>>,
 }
 
 /// The sliding window over one series in one period.
-struct Track<'a> {
+struct PeriodCursor<'a> {
     spec: RangeSpec,
     series: &'a RangeSeries,
-    floats: Slide,
-    histograms: Slide,
+    floats: WindowBounds,
+    histograms: WindowBounds,
 }
 
 impl Evaluator<'_> {
-    pub(super) fn seasonal_call(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
-        let Some(first) = call.args.first().map(Expr::without_parens) else {
+    pub(super) fn eval_seasonal_call(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
+        let Some(range_arg) = call.args.first().map(Expr::without_parens) else {
             return Err(EvalError::BadData("expected a range vector".to_owned()));
         };
-        let periods = self.periods(call, first, grid)?;
-        if self.tally.is_on() {
-            let reads = matches!(first.kind, ExprKind::MatrixSelector(_));
-            for (spec, read) in &periods.ranges {
-                let series = periods.reads.get(*read).into_iter().flatten();
-                series.for_each(|series| self.tally_windows(series, *spec, grid, reads));
+        let periods = self.read_periods(call, range_arg, grid)?;
+        if self.sample_counter.is_enabled() {
+            let is_selector = matches!(range_arg.kind, ExprKind::MatrixSelector(_));
+            for (spec, read_index) in &periods.ranges {
+                let series = periods.reads.get(*read_index).into_iter().flatten();
+                series.for_each(|series| self.count_window_samples(series, *spec, grid, is_selector));
             }
         }
         // Group the series from all reads by labels.
-        let mut found: Vec<(usize, &RangeSeries)> = Vec::new();
-        for (read, series) in periods.reads.iter().enumerate() {
-            found.extend(series.iter().map(|series| (read, series)));
+        let mut all_series: Vec<(usize, &RangeSeries)> = Vec::new();
+        for (read_index, series) in periods.reads.iter().enumerate() {
+            all_series.extend(series.iter().map(|series| (read_index, series)));
         }
-        found.sort_by(|(_, a), (_, b)| a.labels.cmp(&b.labels));
-        let same = |a: &(usize, &RangeSeries), b: &(usize, &RangeSeries)| a.1.labels == b.1.labels;
-        self.check_cells(found.chunk_by(same).count(), grid.steps())?;
+        all_series.sort_by(|(_, a), (_, b)| a.labels.cmp(&b.labels));
+        let same_labels = |a: &(usize, &RangeSeries), b: &(usize, &RangeSeries)| a.1.labels == b.1.labels;
+        self.check_cells(all_series.chunk_by(same_labels).count(), grid.steps())?;
         let mut columns = Vec::new();
         let mut values = Vec::new();
-        for reads in found.chunk_by(same) {
+        for reads in all_series.chunk_by(same_labels) {
             self.check_cancelled()?;
-            let column = self.season(call, first, &periods.ranges, reads, grid, &mut values);
+            let column =
+                self.eval_seasonal_series(call, range_arg, &periods.ranges, reads, grid, &mut values);
             if !column.is_empty() {
-                self.charge(super::limits::held_by(&column))?;
+                self.charge_samples(super::limits::column_sample_count(&column))?;
                 columns.push(column);
             }
         }
@@ -85,46 +86,47 @@ impl Evaluator<'_> {
     }
 
     /// Reads the input series for every period of the call.
-    fn periods(&mut self, call: &Call, first: &Expr, grid: Grid) -> Result<Periods> {
-        let mut periods = Periods::default();
-        let seasons = Seasons::of(call).map_err(|(_, text)| EvalError::BadData(text))?;
-        let ranges: Vec<Expr> = match (seasons, &first.kind) {
+    fn read_periods(&mut self, call: &Call, range_arg: &Expr, grid: EvalGrid) -> Result<PeriodReads> {
+        let mut periods = PeriodReads::default();
+        let seasons = SeasonalPeriods::from_call(call).map_err(|(_, text)| EvalError::BadData(text))?;
+        let ranges: Vec<Expr> = match (seasons, &range_arg.kind) {
             (Some(seasons), ExprKind::MatrixSelector(matrix)) => {
-                return self.narrow_reads(call.func, matrix, seasons, grid);
+                return self.read_selector_periods(call.func, matrix, seasons, grid);
             }
             (Some(seasons), ExprKind::Subquery(subquery)) => {
                 let subqueries = seasons.subqueries(subquery, self.options)?;
-                let range = |subquery| Expr { pos: first.pos, kind: ExprKind::Subquery(Box::new(subquery)) };
+                let range =
+                    |subquery| Expr { pos: range_arg.pos, kind: ExprKind::Subquery(Box::new(subquery)) };
                 subqueries.into_iter().map(range).collect()
             }
             _ => call.args.clone(),
         };
         for range in &ranges {
-            let (spec, series) = self.range_input(call, range, grid)?;
+            let (spec, series) = self.read_range_arg(call, range, grid)?;
             periods.ranges.push((spec, periods.reads.len()));
-            self.keep(&mut periods, series)?;
+            self.add_read(&mut periods, series)?;
         }
         Ok(periods)
     }
 
-    fn narrow_reads(
+    fn read_selector_periods(
         &mut self,
         function: Function,
         matrix: &MatrixSelector,
-        seasons: Seasons,
-        grid: Grid,
-    ) -> Result<Periods> {
+        seasons: SeasonalPeriods,
+        grid: EvalGrid,
+    ) -> Result<PeriodReads> {
         let range_ms = resolve_duration_ms(&matrix.range, false, self.options)?;
-        let now = self.range_spec(matrix)?;
-        check_mode(function, now.mode)?;
-        let mut periods = Periods::default();
+        let base_spec = self.range_spec(matrix)?;
+        check_mode(function, base_spec.mode)?;
+        let mut periods = PeriodReads::default();
         let mut spans: Vec<(i64, i64)> = Vec::new();
-        for shift_ms in seasons.shifts(range_ms)? {
-            let spec = now.earlier(shift_ms);
+        for shift_ms in seasons.offsets_ms(range_ms)? {
+            let spec = base_spec.shift_back(shift_ms);
             let (after, _) = spec.bounds(grid, 0);
             let (_, until) = spec.bounds(grid, grid.steps().saturating_sub(1));
             match spans.last_mut() {
-                Some((later, _)) if until >= *later => *later = after,
+                Some((span_start, _)) if until >= *span_start => *span_start = after,
                 _ => spans.push((after, until)),
             }
             periods.ranges.push((spec, spans.len() - 1));
@@ -132,54 +134,59 @@ impl Evaluator<'_> {
         for (after, until) in spans {
             let series = self.select(&matrix.selector.matchers, after, until)?;
             let series = series.into_iter().map(|(labels, points)| RangeSeries::new(labels, points));
-            self.keep(&mut periods, series.collect())?;
+            self.add_read(&mut periods, series.collect())?;
         }
         Ok(periods)
     }
 
     /// Adds a read and charges it to the sample limit immediately, because it stays in memory until all
     /// series are evaluated.
-    fn keep(&mut self, periods: &mut Periods, series: Vec<RangeSeries>) -> Result<()> {
-        self.charge(series.iter().map(RangeSeries::held).sum())?;
+    fn add_read(&mut self, periods: &mut PeriodReads, series: Vec<RangeSeries>) -> Result<()> {
+        self.charge_samples(series.iter().map(RangeSeries::sample_count).sum())?;
         periods.reads.push(series);
         Ok(())
     }
 
     /// Computes the result for one series. `reads` holds its samples from each read that contains it.
-    fn season(
+    fn eval_seasonal_series(
         &mut self,
         call: &Call,
         arg: &Expr,
         ranges: &[(RangeSpec, usize)],
         reads: &[(usize, &RangeSeries)],
-        grid: Grid,
+        grid: EvalGrid,
         values: &mut Vec<f64>,
-    ) -> Column {
-        let track = |(spec, read): &(RangeSpec, usize)| {
-            let (_, series) = reads.iter().find(|(of, _)| of == read)?;
-            Some(Track { spec: *spec, series, floats: Slide::default(), histograms: Slide::default() })
+    ) -> SeriesColumn {
+        let new_cursor = |(spec, read_index): &(RangeSpec, usize)| {
+            let (_, series) = reads.iter().find(|(index, _)| index == read_index)?;
+            Some(PeriodCursor {
+                spec: *spec,
+                series,
+                floats: WindowBounds::default(),
+                histograms: WindowBounds::default(),
+            })
         };
-        let mut tracks: Vec<Track<'_>> = ranges.iter().filter_map(track).collect();
+        let mut cursors: Vec<PeriodCursor<'_>> = ranges.iter().filter_map(new_cursor).collect();
         let labels = reads.first().map(|(_, series)| series.labels.clone()).unwrap_or_default();
         let mut floats = vec![ABSENT; grid.steps()];
         for (step, value) in floats.iter_mut().enumerate() {
             values.clear();
-            let mut histograms = false;
-            for track in &mut tracks {
-                let (after, until) = track.spec.bounds(grid, step);
-                track.floats.advance(&track.series.floats.t_ms, after, until);
-                track.histograms.advance(&track.series.histograms.t_ms, after, until);
-                let window = track.floats.of(&track.series.floats.values);
+            let mut has_histograms = false;
+            for cursor in &mut cursors {
+                let (after, until) = cursor.spec.bounds(grid, step);
+                cursor.floats.advance(&cursor.series.floats.t_ms, after, until);
+                cursor.histograms.advance(&cursor.series.histograms.t_ms, after, until);
+                let window = cursor.floats.slice(&cursor.series.floats.values);
                 // Skip NaN and infinities, typically from a division by zero, because they would distort the
                 // baseline.
                 values.extend(window.iter().filter(|value| value.is_finite()));
-                histograms |= !track.histograms.of(&track.series.histograms.values).is_empty();
+                has_histograms |= !cursor.histograms.slice(&cursor.series.histograms.values).is_empty();
             }
             if values.is_empty() {
                 continue;
             }
-            if histograms {
-                self.notes.histograms_ignored_in_range(arg.pos, labels.name());
+            if has_histograms {
+                self.annotations.info_histograms_ignored_in_range(arg.pos, labels.name());
             }
             *value = match call.func {
                 Function::SeasonalMad => median_deviation(values),
@@ -187,6 +194,6 @@ impl Evaluator<'_> {
             };
         }
         let labels = if self.options.delayed_name_removal { labels } else { drop_metric_schema(&labels) };
-        Column { labels, drop_name: true, floats, histograms: vec![] }
+        SeriesColumn { labels, drop_name: true, floats, histograms: vec![] }
     }
 }

@@ -22,8 +22,8 @@ impl EvalStats {
         self.series += other.series;
         self.peak_samples = self.peak_samples.max(other.peak_samples);
         match (&mut self.steps, other.steps) {
-            (Some(known), Some(steps)) => known.add(&steps),
-            (known, steps) => *known = known.take().or(steps),
+            (Some(total), Some(steps)) => total.add(&steps),
+            (total, steps) => *total = total.take().or(steps),
         }
     }
 }

@@ -6,29 +6,33 @@ use std::sync::Arc;
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::duration::subquery_grid;
-use super::range::{RangeSeries, Track};
-use super::tally::Around;
+use super::range::{RangeSeries, SampleColumns};
+use super::tally::OuterSteps;
 use super::{EvalError, Evaluator, Result};
 use crate::ast::Subquery;
-use crate::value::{Column, Grid, QueryValue, is_absent};
+use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 impl Evaluator<'_> {
     /// Evaluates the inner expression on the grid from [`subquery_grid`]. Returns that grid, the columns, and
     /// the total number of queryable samples, which is 0 if per-step statistics are disabled.
-    fn subquery_columns(&mut self, subquery: &Subquery, around: Around) -> Result<(Grid, Vec<Column>, u64)> {
-        let inner = subquery_grid(subquery, around.grid, self.options)?;
+    fn eval_subquery_columns(
+        &mut self,
+        subquery: &Subquery,
+        outer: OuterSteps,
+    ) -> Result<(EvalGrid, Vec<SeriesColumn>, u64)> {
+        let inner = subquery_grid(subquery, outer.grid, self.options)?;
         self.check_cells(1, inner.steps())?;
         let histogram_usage = self.histogram_usage;
         // Resets between the steps of a subquery are found by comparing buckets.
         self.histogram_usage.buckets = true;
         let (value, samples) =
-            self.tally_subquery(inner, around, |evaluator| evaluator.eval(&subquery.expr, inner));
+            self.count_subquery(inner, outer, |evaluator| evaluator.eval(&subquery.expr, inner));
         self.histogram_usage = histogram_usage;
         let columns = match value? {
             QueryValue::Vector(columns) => columns,
             QueryValue::Scalar(floats) => {
                 let labels = tricord_model::Labels::empty();
-                vec![Column { labels, drop_name: false, floats, histograms: vec![] }]
+                vec![SeriesColumn { labels, drop_name: false, floats, histograms: vec![] }]
             }
             _ => return Err(EvalError::BadData("subquery is only allowed on instant vector".to_owned())),
         };
@@ -36,22 +40,22 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a subquery as the input of a range function.
-    pub(super) fn subquery_series(
+    pub(super) fn eval_subquery_series(
         &mut self,
         subquery: &Subquery,
-        around: Around,
+        outer: OuterSteps,
     ) -> Result<Vec<RangeSeries>> {
-        let (inner, columns, _) = self.subquery_columns(subquery, around)?;
+        let (inner, columns, _) = self.eval_subquery_columns(subquery, outer)?;
         columns.into_iter().map(|column| self.check_cancelled().map(|()| to_series(column, inner))).collect()
     }
 
     /// Evaluates a subquery at the root of an instant query.
-    pub(super) fn subquery_matrix(&mut self, subquery: &Subquery, grid: Grid) -> Result<QueryValue> {
-        let around = Around { grid, offset_ms: 0, range_ms: 0, fixed: false };
-        let (inner, mut columns, samples) = self.subquery_columns(subquery, around)?;
-        self.tally.note(0, samples, 0);
+    pub(super) fn eval_subquery_matrix(&mut self, subquery: &Subquery, grid: EvalGrid) -> Result<QueryValue> {
+        let outer = OuterSteps { grid, offset_ms: 0, range_ms: 0, has_fixed_time: false };
+        let (inner, mut columns, samples) = self.eval_subquery_columns(subquery, outer)?;
+        self.sample_counter.record(0, samples, 0);
         if self.options.delayed_name_removal {
-            columns = super::finish_names(columns)?;
+            columns = super::remove_delayed_names(columns)?;
         }
         let series = columns.into_iter().map(|column| {
             let labels = column.labels.clone();
@@ -61,8 +65,8 @@ impl Evaluator<'_> {
     }
 }
 
-fn to_series(column: Column, grid: Grid) -> RangeSeries {
-    let mut floats = Track::default();
+fn to_series(column: SeriesColumn, grid: EvalGrid) -> RangeSeries {
+    let mut floats = SampleColumns::default();
     let count = column.floats.iter().filter(|value| !is_absent(**value)).count();
     floats.t_ms.reserve_exact(count);
     floats.values.reserve_exact(count);
@@ -70,7 +74,7 @@ fn to_series(column: Column, grid: Grid) -> RangeSeries {
         floats.t_ms.push(grid.time(step));
         floats.values.push(*value);
     }
-    let mut histograms = Track::default();
+    let mut histograms = SampleColumns::default();
     for (step, histogram) in column.histograms {
         histograms.t_ms.push(grid.time(step as usize));
         histograms.values.push(without_reset_hint(histogram));

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::ast::{AggregateOp, Call, Matching};
+use crate::ast::{AggregateOp, Call, VectorMatching};
 use crate::functions::Function;
 use crate::parser::parse;
 use tricord_model::{MatchOp, Matcher};
@@ -24,7 +24,7 @@ fn short_queries_stay_on_one_line() {
 }
 
 #[test]
-fn long_queries_are_split() {
+fn splits_long_queries() {
     let long = "a_metric_with_quite_a_long_name{label=\"and a value\"}";
     check_pretty(
         &format!("sum without (x) (rate({long}[5m])) / on (y) group_left () (sum(rate({long}[1h])) + 1)"),
@@ -41,7 +41,7 @@ fn long_queries_are_split() {
 }
 
 #[test]
-fn trees_put_together_by_hand_keep_their_meaning() {
+fn parenthesizes_constructed_trees() {
     let number = |value| node(ExprKind::Number(NumberLiteral { value, duration: false }));
     let binary = |op, lhs, rhs| {
         node(ExprKind::Binary(Box::new(Binary { op, lhs, rhs, return_bool: false, matching: None })))
@@ -54,7 +54,7 @@ fn trees_put_together_by_hand_keep_their_meaning() {
 }
 
 #[track_caller]
-fn check_same(query: &str, printed: &str) {
+fn check_round_trip(query: &str, printed: &str) {
     let expr = parse(query, &Default::default()).unwrap();
     assert_eq!(expr.to_string(), printed);
     assert_eq!(parse(printed, &Default::default()), Ok(expr.clone()));
@@ -62,16 +62,16 @@ fn check_same(query: &str, printed: &str) {
 }
 
 #[test]
-fn words_for_numbers_stay_what_they_are() {
-    check_same("Inf ^- NaN", "Inf ^ NaN");
-    check_same("-Inf ^ 2", "-Inf ^ 2");
-    check_same("(+Inf) ^ (-NaN)", "(+Inf) ^ (NaN)");
-    check_same("2 ^ Inf ^ 2 + Inf", "2 ^ Inf ^ 2 + +Inf");
-    check_same("sum by (\"Inf\", infinity) (x{nan=\"\"})", "sum by (\"Inf\", infinity) (x{nan=\"\"})");
-    check_same("a + on (\"nan\") group_left (\"inf\") b", "a + on (\"nan\") group_left (\"inf\") b");
-    check_same("sum by (\"without\", by) (without)", "sum by (\"without\", by) (without)");
+fn inf_nan_and_keywords_round_trip() {
+    check_round_trip("Inf ^- NaN", "Inf ^ NaN");
+    check_round_trip("-Inf ^ 2", "-Inf ^ 2");
+    check_round_trip("(+Inf) ^ (-NaN)", "(+Inf) ^ (NaN)");
+    check_round_trip("2 ^ Inf ^ 2 + Inf", "2 ^ Inf ^ 2 + +Inf");
+    check_round_trip("sum by (\"Inf\", infinity) (x{nan=\"\"})", "sum by (\"Inf\", infinity) (x{nan=\"\"})");
+    check_round_trip("a + on (\"nan\") group_left (\"inf\") b", "a + on (\"nan\") group_left (\"inf\") b");
+    check_round_trip("sum by (\"without\", by) (without)", "sum by (\"without\", by) (without)");
     let long = "a_metric_with_quite_a_long_name{label=\"and a value\",other_label=\"and another value\"}";
-    check_same(&format!("Inf ^ sum({long})"), &format!("Inf ^ sum({long})"));
+    check_round_trip(&format!("Inf ^ sum({long})"), &format!("Inf ^ sum({long})"));
 }
 
 fn label_name() -> impl Strategy<Value = String> {
@@ -112,11 +112,11 @@ fn duration_expr() -> impl Strategy<Value = DurationExpr> {
 }
 
 fn range() -> impl Strategy<Value = Duration> {
-    let whole = |expr: DurationExpr| match expr {
+    let to_duration = |expr: DurationExpr| match expr {
         DurationExpr::Number(number) => Duration::Constant((number.value * 1000.0).round() as i64),
         other => Duration::Expr(Box::new(other)),
     };
-    prop_oneof![(1i64..1 << 42).prop_map(Duration::Constant), duration_expr().prop_map(whole)]
+    prop_oneof![(1i64..1 << 42).prop_map(Duration::Constant), duration_expr().prop_map(to_duration)]
 }
 
 fn offset_duration() -> impl Strategy<Value = Duration> {
@@ -173,10 +173,10 @@ prop_compose! {
         include in proptest::collection::vec(label_name(), 0..3),
         fill_left in proptest::option::of(any::<f64>()),
         fill_right in proptest::option::of(any::<f64>()),
-    ) -> Matching {
+    ) -> VectorMatching {
         let include = if card == Cardinality::OneToOne { Vec::new() } else { include };
         let include = include.into_iter().filter(|label| !on || !labels.contains(label)).collect();
-        Matching { card, on, labels: labels.into_iter().collect(), include, fill_left, fill_right }
+        VectorMatching { card, on, labels: labels.into_iter().collect(), include, fill_left, fill_right }
     }
 }
 
@@ -239,7 +239,7 @@ fn vector() -> impl Strategy<Value = Expr> {
 
 proptest! {
     #[test]
-    fn printed_trees_read_back_as_themselves(expr in vector()) {
+    fn expressions_round_trip(expr in vector()) {
         let printed = expr.to_string();
         prop_assert_eq!(parse(&printed, &Default::default()), Ok(expr.clone()), "{}", printed);
         let lines = pretty(&expr);
@@ -247,13 +247,13 @@ proptest! {
     }
 
     #[test]
-    fn printed_numbers_read_back_as_themselves(n in number()) {
+    fn numbers_round_trip(n in number()) {
         let expr = node(ExprKind::Number(n));
         prop_assert_eq!(parse(&expr.to_string(), &Default::default()), Ok(expr));
     }
 
     #[test]
-    fn printed_strings_read_back_as_themselves(text in any::<String>()) {
+    fn strings_round_trip(text in any::<String>()) {
         let expr = node(ExprKind::String(text));
         prop_assert_eq!(parse(&expr.to_string(), &Default::default()), Ok(expr));
     }

@@ -64,16 +64,16 @@ fn is_printable(c: char) -> bool {
 }
 
 /// Formats a float without an exponent, using the fewest digits that round-trip.
-pub(crate) fn float(value: f64) -> String {
-    match special(value) {
+pub(crate) fn format_float(value: f64) -> String {
+    match non_finite_name(value) {
         Some(text) => text.to_owned(),
         None => format!("{value}"),
     }
 }
 
 /// Formats a float in Go's default format, which uses an exponent for very small and very large values.
-pub(crate) fn short_float(value: f64) -> String {
-    if let Some(text) = special(value) {
+pub(crate) fn format_short_float(value: f64) -> String {
+    if let Some(text) = non_finite_name(value) {
         return text.to_owned();
     }
     let magnitude = value.abs();
@@ -89,7 +89,7 @@ pub(crate) fn short_float(value: f64) -> String {
     format!("{digits}e{sign}{exponent:0>2}")
 }
 
-fn special(value: f64) -> Option<&'static str> {
+fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_nan() {
         Some("NaN")
     } else if value == f64::INFINITY {
@@ -104,33 +104,33 @@ fn special(value: f64) -> Option<&'static str> {
 /// Formats a duration in milliseconds, for example as `1h30m`. Years and weeks are used only if they divide
 /// the duration exactly.
 #[must_use]
-pub fn duration(ms: i64) -> String {
-    let mut left = ms.unsigned_abs();
-    if left == 0 {
+pub fn format_duration(ms: i64) -> String {
+    let mut remaining_ms = ms.unsigned_abs();
+    if remaining_ms == 0 {
         return "0s".to_owned();
     }
     let mut out = String::new();
     if ms < 0 {
         out.push('-');
     }
-    const DAY: u64 = 86_400_000;
+    const DAY_MS: u64 = 86_400_000;
     let units = [
-        ("y", 365 * DAY, true),
-        ("w", 7 * DAY, true),
-        ("d", DAY, false),
+        ("y", 365 * DAY_MS, true),
+        ("w", 7 * DAY_MS, true),
+        ("d", DAY_MS, false),
         ("h", 3_600_000, false),
         ("m", 60_000, false),
         ("s", 1000, false),
         ("ms", 1, false),
     ];
-    for (unit, length, exact) in units {
-        if exact && !left.is_multiple_of(length) {
+    for (unit, unit_ms, exact_only) in units {
+        if exact_only && !remaining_ms.is_multiple_of(unit_ms) {
             continue;
         }
-        let count = left / length;
+        let count = remaining_ms / unit_ms;
         if count > 0 {
             let _ = write!(out, "{count}{unit}");
-            left %= length;
+            remaining_ms %= unit_ms;
         }
     }
     out
@@ -152,15 +152,15 @@ pub(crate) fn is_plain_metric(name: &str) -> bool {
 }
 
 /// Formats a label name, with quotes if necessary.
-pub(crate) fn label(name: &str) -> String {
+pub(crate) fn format_label(name: &str) -> String {
     if is_plain_label(name) { name.to_owned() } else { quote(name) }
 }
 
 /// Formats a label name for a list such as `by (…)`. Also quotes `inf` and `nan`, which would parse as
 /// numbers, and `without`, which is not allowed there.
-pub(crate) fn listed_label(name: &str) -> String {
-    let is_special = ["inf", "nan", "without"].iter().any(|word| name.eq_ignore_ascii_case(word));
-    if is_special { quote(name) } else { label(name) }
+pub(crate) fn format_grouping_label(name: &str) -> String {
+    let is_reserved = ["inf", "nan", "without"].iter().any(|word| name.eq_ignore_ascii_case(word));
+    if is_reserved { quote(name) } else { format_label(name) }
 }
 
 #[cfg(test)]
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_like_upstream() {
+    fn formats_durations_like_prometheus() {
         let minute = 60_000;
         for (ms, expected) in [
             (0, "0s"),
@@ -178,24 +178,24 @@ mod tests {
             (365 * 24 * 60 * minute, "1y"),
             (-1500, "-1s500ms"),
         ] {
-            assert_eq!(duration(ms), expected);
+            assert_eq!(format_duration(ms), expected);
         }
     }
 
     #[test]
-    fn strings_use_the_escapes_of_go() {
+    fn quotes_strings_like_go() {
         assert_eq!(quote("a\"\\\n\u{1}é\u{7f}"), r#""a\"\\\n\x01é\x7f""#);
         assert_eq!(quote("\u{a0}"), r#""\u00a0""#);
         assert_eq!(quote_char('\''), r"'\''");
     }
 
     #[test]
-    fn floats_keep_their_value() {
-        assert_eq!(float(-0.0), "-0");
-        assert_eq!(float(f64::INFINITY), "+Inf");
-        assert_eq!(float(1e21), "1000000000000000000000");
-        assert_eq!(short_float(1e21), "1e+21");
-        assert_eq!(short_float(1.5e-7), "1.5e-07");
-        assert_eq!(short_float(23.0), "23");
+    fn formats_floats_like_go() {
+        assert_eq!(format_float(-0.0), "-0");
+        assert_eq!(format_float(f64::INFINITY), "+Inf");
+        assert_eq!(format_float(1e21), "1000000000000000000000");
+        assert_eq!(format_short_float(1e21), "1e+21");
+        assert_eq!(format_short_float(1.5e-7), "1.5e-07");
+        assert_eq!(format_short_float(23.0), "23");
     }
 }

@@ -3,16 +3,16 @@
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::buckets::{coarser_index, exponential_bound, negative_bucket, positive_bucket};
-use super::{Sparse, compact, dense, sparse};
+use super::{IndexedBuckets, build_spans, compact, expand_spans};
 use crate::summation::KahanSum;
 
 /// The error for combining a histogram that has exponential buckets with one that has custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Incompatible;
+pub struct IncompatibleSchemas;
 
 /// Conditions found while adding or subtracting histograms, which the caller reports as annotations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Combined {
+pub struct CombineFlags {
     /// One histogram had a `Reset` hint and the other a `NotReset` hint.
     pub(crate) reset_collision: bool,
     /// The histograms had different custom bounds, which were reduced to their intersection.
@@ -24,8 +24,8 @@ pub(crate) fn scale(histogram: &mut FloatHistogram, factor: f64) {
     histogram.zero_count *= factor;
     histogram.count *= factor;
     histogram.sum *= factor;
-    histogram.positive_buckets.iter_mut().for_each(|population| *population *= factor);
-    histogram.negative_buckets.iter_mut().for_each(|population| *population *= factor);
+    histogram.positive_buckets.iter_mut().for_each(|bucket_count| *bucket_count *= factor);
+    histogram.negative_buckets.iter_mut().for_each(|bucket_count| *bucket_count *= factor);
     if factor < 0.0 {
         histogram.counter_reset_hint = CounterResetHint::Gauge;
     }
@@ -43,24 +43,24 @@ pub(crate) fn divide(histogram: &mut FloatHistogram, divisor: f64) {
         histogram.negative_spans.clear();
         return;
     }
-    histogram.positive_buckets.iter_mut().for_each(|population| *population /= divisor);
-    histogram.negative_buckets.iter_mut().for_each(|population| *population /= divisor);
+    histogram.positive_buckets.iter_mut().for_each(|bucket_count| *bucket_count /= divisor);
+    histogram.negative_buckets.iter_mut().for_each(|bucket_count| *bucket_count /= divisor);
     if divisor < 0.0 {
         histogram.counter_reset_hint = CounterResetHint::Gauge;
     }
 }
 
 /// Converts buckets from schema `from` to the lower-resolution schema `to`.
-fn reduce(buckets: Sparse, from: i32, to: i32) -> Sparse {
+fn reduce_resolution(buckets: IndexedBuckets, from: i32, to: i32) -> IndexedBuckets {
     if from == to {
         return buckets;
     }
-    let mut out: Sparse = Vec::with_capacity(buckets.len());
-    for (index, population) in buckets {
+    let mut out: IndexedBuckets = Vec::with_capacity(buckets.len());
+    for (index, bucket_count) in buckets {
         let index = coarser_index(index, from, to);
         match out.last_mut() {
-            Some((last, sum)) if *last == index => *sum += population,
-            _ => out.push((index, population)),
+            Some((last, sum)) if *last == index => *sum += bucket_count,
+            _ => out.push((index, bucket_count)),
         }
     }
     out
@@ -72,8 +72,9 @@ pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogr
     if schema == histogram.schema || histogram.uses_custom_buckets() {
         return copy;
     }
-    let reduced =
-        |spans: &[_], buckets: &[f64]| dense(&reduce(sparse(spans, buckets), histogram.schema, schema));
+    let reduced = |spans: &[_], buckets: &[f64]| {
+        build_spans(&reduce_resolution(expand_spans(spans, buckets), histogram.schema, schema))
+    };
     (copy.positive_spans, copy.positive_buckets) =
         reduced(&histogram.positive_spans, &histogram.positive_buckets);
     (copy.negative_spans, copy.negative_buckets) =
@@ -87,7 +88,7 @@ pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogr
 ///
 /// # Errors
 /// [`IncompatibleSchemas`] if only one of them has custom buckets. `sum` is left unchanged.
-pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined, Incompatible> {
+pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<CombineFlags, IncompatibleSchemas> {
     combine(sum, other, 1.0)
 }
 
@@ -95,13 +96,20 @@ pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined,
 ///
 /// # Errors
 /// [`IncompatibleSchemas`] if only one of them has custom buckets. `difference` is left unchanged.
-pub fn subtract(difference: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined, Incompatible> {
+pub fn subtract(
+    difference: &mut FloatHistogram,
+    other: &FloatHistogram,
+) -> Result<CombineFlags, IncompatibleSchemas> {
     combine(difference, other, -1.0)
 }
 
-fn combine(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> Result<Combined, Incompatible> {
+fn combine(
+    target: &mut FloatHistogram,
+    other: &FloatHistogram,
+    sign: f64,
+) -> Result<CombineFlags, IncompatibleSchemas> {
     if target.uses_custom_buckets() != other.uses_custom_buckets() {
-        return Err(Incompatible);
+        return Err(IncompatibleSchemas);
     }
     let (hint, reset_collision) = combine_hints(target.counter_reset_hint, other.counter_reset_hint);
     target.counter_reset_hint = hint;
@@ -113,30 +121,30 @@ fn combine(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> Re
     target.sum += sign * other.sum;
     if target.uses_custom_buckets() {
         let bounds_reconciled = combine_custom(target, other, sign);
-        return Ok(Combined { reset_collision, bounds_reconciled });
+        return Ok(CombineFlags { reset_collision, bounds_reconciled });
     }
     let schema = target.schema.min(other.schema);
-    let side = |own: Sparse, others: Sparse| {
-        let own = reduce(own, target.schema, schema);
-        let mut others = reduce(others, other.schema, schema);
+    let combine_side = |left: IndexedBuckets, right: IndexedBuckets| {
+        let left = reduce_resolution(left, target.schema, schema);
+        let mut right = reduce_resolution(right, other.schema, schema);
         // Skip the buckets that have already been counted in the zero bucket.
-        let inside =
-            others.iter().take_while(|(i, _)| exponential_bound(*i, schema) <= target.zero_threshold).count();
-        others.drain(..inside);
-        dense(&merge(own, others, sign))
+        let in_zero_bucket =
+            right.iter().take_while(|(i, _)| exponential_bound(*i, schema) <= target.zero_threshold).count();
+        right.drain(..in_zero_bucket);
+        build_spans(&merge_buckets(left, right, sign))
     };
-    let positive = side(
-        sparse(&target.positive_spans, &target.positive_buckets),
-        sparse(&other.positive_spans, &other.positive_buckets),
+    let positive = combine_side(
+        expand_spans(&target.positive_spans, &target.positive_buckets),
+        expand_spans(&other.positive_spans, &other.positive_buckets),
     );
-    let negative = side(
-        sparse(&target.negative_spans, &target.negative_buckets),
-        sparse(&other.negative_spans, &other.negative_buckets),
+    let negative = combine_side(
+        expand_spans(&target.negative_spans, &target.negative_buckets),
+        expand_spans(&other.negative_spans, &other.negative_buckets),
     );
     (target.positive_spans, target.positive_buckets) = positive;
     (target.negative_spans, target.negative_buckets) = negative;
     target.schema = schema;
-    Ok(Combined { reset_collision, bounds_reconciled: false })
+    Ok(CombineFlags { reset_collision, bounds_reconciled: false })
 }
 
 /// Returns the counter reset hint of the result, and whether the hints conflict (`Reset` and `NotReset`).
@@ -150,23 +158,23 @@ pub(crate) fn combine_hints(a: CounterResetHint, b: CounterResetHint) -> (Counte
     }
 }
 
-fn merge(own: Sparse, others: Sparse, sign: f64) -> Sparse {
-    let mut out: Sparse = Vec::with_capacity(own.len() + others.len());
-    let (mut own, mut others) = (own.into_iter().peekable(), others.into_iter().peekable());
+fn merge_buckets(left: IndexedBuckets, right: IndexedBuckets, sign: f64) -> IndexedBuckets {
+    let mut out: IndexedBuckets = Vec::with_capacity(left.len() + right.len());
+    let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
     loop {
-        match (own.peek().copied(), others.peek().copied()) {
+        match (left.peek().copied(), right.peek().copied()) {
             (Some((i, a)), Some((j, b))) if i == j => {
                 out.push((i, a + sign * b));
-                own.next();
-                others.next();
+                left.next();
+                right.next();
             }
             (Some((i, a)), other) if other.is_none_or(|(j, _)| i < j) => {
                 out.push((i, a));
-                own.next();
+                left.next();
             }
             (_, Some((j, b))) => {
                 out.push((j, sign * b));
-                others.next();
+                right.next();
             }
             (_, None) => return out,
         }
@@ -179,31 +187,31 @@ pub(crate) fn zero_count_within(histogram: &FloatHistogram, mut threshold: f64) 
     if threshold == histogram.zero_threshold {
         return (histogram.zero_count, threshold);
     }
-    let positive = sparse(&histogram.positive_spans, &histogram.positive_buckets);
-    let negative = sparse(&histogram.negative_spans, &histogram.negative_buckets);
+    let positive = expand_spans(&histogram.positive_spans, &histogram.positive_buckets);
+    let negative = expand_spans(&histogram.negative_spans, &histogram.negative_buckets);
     'wider: loop {
         let mut count = KahanSum { sum: histogram.zero_count, error: 0.0 };
-        for (index, population) in &positive {
-            let bucket = positive_bucket(*index, *population, histogram);
+        for (index, bucket_count) in &positive {
+            let bucket = positive_bucket(*index, *bucket_count, histogram);
             if bucket.lower >= threshold {
                 break;
             }
-            count.add(*population);
+            count.add(*bucket_count);
             if bucket.upper > threshold {
-                if *population != 0.0 {
+                if *bucket_count != 0.0 {
                     threshold = bucket.upper;
                 }
                 break;
             }
         }
-        for (index, population) in &negative {
-            let bucket = negative_bucket(*index, *population, histogram);
+        for (index, bucket_count) in &negative {
+            let bucket = negative_bucket(*index, *bucket_count, histogram);
             if bucket.upper <= -threshold {
                 break;
             }
-            count.add(*population);
+            count.add(*bucket_count);
             if bucket.lower < -threshold {
-                if *population != 0.0 {
+                if *bucket_count != 0.0 {
                     threshold = -bucket.lower;
                     continue 'wider;
                 }
@@ -215,13 +223,13 @@ pub(crate) fn zero_count_within(histogram: &FloatHistogram, mut threshold: f64) 
 }
 
 /// Removes the buckets that are covered by the zero bucket.
-fn trim_zero_bucket(histogram: &mut FloatHistogram) {
-    let mut positive = sparse(&histogram.positive_spans, &histogram.positive_buckets);
+fn remove_buckets_below_zero_threshold(histogram: &mut FloatHistogram) {
+    let mut positive = expand_spans(&histogram.positive_spans, &histogram.positive_buckets);
     positive.retain(|(index, _)| positive_bucket(*index, 0.0, histogram).lower >= histogram.zero_threshold);
-    let mut negative = sparse(&histogram.negative_spans, &histogram.negative_buckets);
+    let mut negative = expand_spans(&histogram.negative_spans, &histogram.negative_buckets);
     negative.retain(|(index, _)| negative_bucket(*index, 0.0, histogram).upper <= -histogram.zero_threshold);
-    (histogram.positive_spans, histogram.positive_buckets) = dense(&positive);
-    (histogram.negative_spans, histogram.negative_buckets) = dense(&negative);
+    (histogram.positive_spans, histogram.positive_buckets) = build_spans(&positive);
+    (histogram.negative_spans, histogram.negative_buckets) = build_spans(&negative);
     compact(histogram);
 }
 
@@ -235,7 +243,7 @@ fn reconcile_zero_buckets(target: &mut FloatHistogram, other: &FloatHistogram) -
         }
         if other_threshold > target.zero_threshold {
             (target.zero_count, target.zero_threshold) = zero_count_within(target, other_threshold);
-            trim_zero_bucket(target);
+            remove_buckets_below_zero_threshold(target);
         }
         if other_threshold.is_nan() || target.zero_threshold.is_nan() {
             break;
@@ -247,29 +255,29 @@ fn reconcile_zero_buckets(target: &mut FloatHistogram, other: &FloatHistogram) -
 /// Adds or subtracts custom buckets. Returns whether the bounds differed and were reduced to their
 /// intersection.
 fn combine_custom(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> bool {
-    let own = sparse(&target.positive_spans, &target.positive_buckets);
-    let others = sparse(&other.positive_spans, &other.positive_buckets);
+    let left = expand_spans(&target.positive_spans, &target.positive_buckets);
+    let right = expand_spans(&other.positive_spans, &other.positive_buckets);
     if target.custom_values == other.custom_values {
-        (target.positive_spans, target.positive_buckets) = dense(&merge(own, others, sign));
+        (target.positive_spans, target.positive_buckets) = build_spans(&merge_buckets(left, right, sign));
         return false;
     }
     let common: Vec<f64> =
         target.custom_values.iter().filter(|bound| other.custom_values.contains(bound)).copied().collect();
     let mut totals = vec![KahanSum::default(); common.len() + 1];
-    for (buckets, bounds, sign) in [(own, &target.custom_values, 1.0), (others, &other.custom_values, sign)] {
-        for (index, population) in buckets {
-            let bound = usize::try_from(index).ok().and_then(|at| bounds.get(at));
-            let at = bound.map_or(common.len(), |bound| common.partition_point(|c| c < bound));
-            totals[at].add(sign * population);
+    for (buckets, bounds, sign) in [(left, &target.custom_values, 1.0), (right, &other.custom_values, sign)] {
+        for (index, bucket_count) in buckets {
+            let bound = usize::try_from(index).ok().and_then(|position| bounds.get(position));
+            let position = bound.map_or(common.len(), |bound| common.partition_point(|c| c < bound));
+            totals[position].add(sign * bucket_count);
         }
     }
-    let kept: Sparse = totals
+    let nonempty: IndexedBuckets = totals
         .iter()
         .enumerate()
         .filter(|(_, total)| total.sum != 0.0 || total.error != 0.0)
-        .map(|(at, total)| (at as i32, total.sum))
+        .map(|(position, total)| (position as i32, total.sum))
         .collect();
-    (target.positive_spans, target.positive_buckets) = dense(&kept);
+    (target.positive_spans, target.positive_buckets) = build_spans(&nonempty);
     target.custom_values = common;
     true
 }
@@ -293,14 +301,14 @@ mod tests {
     }
 
     #[test]
-    fn the_coarser_schema_wins() {
+    fn add_uses_lower_resolution() {
         let mut sum = exponential(1, 1, &[1.0, 2.0, 3.0]);
-        assert_eq!(add(&mut sum, &exponential(0, 1, &[10.0])), Ok(Combined::default()));
+        assert_eq!(add(&mut sum, &exponential(0, 1, &[10.0])), Ok(CombineFlags::default()));
         assert_eq!((sum.schema, sum.positive_buckets), (0, vec![13.0, 3.0]));
     }
 
     #[test]
-    fn a_wider_zero_bucket_swallows_buckets() {
+    fn wider_zero_bucket_absorbs_buckets() {
         let mut sum = exponential(0, 0, &[1.0, 2.0, 4.0]);
         let wide =
             FloatHistogram { zero_threshold: 1.5, zero_count: 5.0, count: 5.0, ..FloatHistogram::default() };
@@ -311,19 +319,19 @@ mod tests {
     }
 
     #[test]
-    fn custom_bounds_are_cut_to_those_in_common() {
+    fn add_intersects_custom_bounds() {
         let custom = |bounds: &[f64], buckets: &[f64]| FloatHistogram {
             schema: CUSTOM_BUCKETS_SCHEMA,
             custom_values: bounds.to_vec(),
             ..exponential(0, 0, buckets)
         };
         let mut sum = custom(&[1.0, 2.0, 3.0], &[1.0, 2.0, 3.0, 4.0]);
-        let combined = add(&mut sum, &custom(&[1.0, 3.0], &[10.0, 20.0, 30.0])).unwrap();
-        assert!(combined.bounds_reconciled);
+        let flags = add(&mut sum, &custom(&[1.0, 3.0], &[10.0, 20.0, 30.0])).unwrap();
+        assert!(flags.bounds_reconciled);
         assert_eq!(
             (sum.custom_values.clone(), sum.positive_buckets.clone()),
             (vec![1.0, 3.0], vec![11.0, 25.0, 34.0])
         );
-        assert_eq!(add(&mut sum, &exponential(0, 0, &[1.0])), Err(Incompatible));
+        assert_eq!(add(&mut sum, &exponential(0, 0, &[1.0])), Err(IncompatibleSchemas));
     }
 }

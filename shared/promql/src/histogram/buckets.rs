@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use tricord_model::{CUSTOM_BUCKETS_SCHEMA, FloatHistogram};
 
-use super::sparse;
+use super::expand_spans;
 
 /// A histogram bucket with its boundaries.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,13 +28,17 @@ impl Bucket {
             return (value - self.lower) / (self.upper - self.lower);
         }
         let (lower, upper) = (self.lower.abs().log2(), self.upper.abs().log2());
-        let at = value.abs().log2();
-        if value > 0.0 { (at - lower) / (upper - lower) } else { 1.0 - (at - upper) / (lower - upper) }
+        let log_value = value.abs().log2();
+        if value > 0.0 {
+            (log_value - lower) / (upper - lower)
+        } else {
+            1.0 - (log_value - upper) / (lower - upper)
+        }
     }
 }
 
 /// The values `2^(i/256) / 2` for the highest-resolution schema. Lower schemas use every 2nd, 4th, … entry.
-static FRACTIONS: LazyLock<Vec<f64>> =
+static BOUND_FRACTIONS: LazyLock<Vec<f64>> =
     LazyLock::new(|| (0..256).map(|i| (f64::from(i) / 256.0).exp2() / 2.0).collect());
 
 /// Returns `fraction * 2^exponent`, even if `2^exponent` itself is out of range.
@@ -53,7 +57,7 @@ pub(crate) fn exponential_bound(index: i32, schema: i32) -> f64 {
         return scale_by_power(1.0, exponent.clamp(-4000, 4000) as i32);
     }
     let mask = (1i32 << schema) - 1;
-    let fraction = FRACTIONS[((index & mask) << (8 - schema)) as usize];
+    let fraction = BOUND_FRACTIONS[((index & mask) << (8 - schema)) as usize];
     let exponent = (index >> schema).saturating_add(1);
     if fraction == 0.5 && exponent == 1025 {
         return f64::MAX;
@@ -62,13 +66,13 @@ pub(crate) fn exponential_bound(index: i32, schema: i32) -> f64 {
 }
 
 /// Returns the upper bound of a positive exponential or custom bucket.
-pub(crate) fn bound(index: i32, schema: i32, custom_values: &[f64]) -> f64 {
+pub(crate) fn upper_bound(index: i32, schema: i32, custom_values: &[f64]) -> f64 {
     if schema != CUSTOM_BUCKETS_SCHEMA {
         return exponential_bound(index, schema);
     }
     match usize::try_from(index) {
         Err(_) => f64::NEG_INFINITY,
-        Ok(at) => custom_values.get(at).copied().unwrap_or(f64::INFINITY),
+        Ok(position) => custom_values.get(position).copied().unwrap_or(f64::INFINITY),
     }
 }
 
@@ -78,21 +82,21 @@ pub(crate) fn coarser_index(index: i32, from: i32, to: i32) -> i32 {
 }
 
 pub(crate) fn positive_bucket(index: i32, count: f64, histogram: &FloatHistogram) -> Bucket {
-    let upper = bound(index, histogram.schema, &histogram.custom_values);
-    let lower = bound(index.wrapping_sub(1), histogram.schema, &histogram.custom_values);
-    let custom = histogram.uses_custom_buckets();
+    let upper = upper_bound(index, histogram.schema, &histogram.custom_values);
+    let lower = upper_bound(index.wrapping_sub(1), histogram.schema, &histogram.custom_values);
+    let is_custom = histogram.uses_custom_buckets();
     Bucket {
         lower,
         upper,
-        lower_inclusive: if custom { index == 0 } else { lower < 0.0 },
-        upper_inclusive: custom || upper > 0.0,
+        lower_inclusive: if is_custom { index == 0 } else { lower < 0.0 },
+        upper_inclusive: is_custom || upper > 0.0,
         count,
     }
 }
 
 pub(crate) fn negative_bucket(index: i32, count: f64, histogram: &FloatHistogram) -> Bucket {
-    let lower = -bound(index, histogram.schema, &[]);
-    let upper = -bound(index.wrapping_sub(1), histogram.schema, &[]);
+    let lower = -upper_bound(index, histogram.schema, &[]);
+    let upper = -upper_bound(index.wrapping_sub(1), histogram.schema, &[]);
     Bucket { lower, upper, lower_inclusive: lower < 0.0, upper_inclusive: upper > 0.0, count }
 }
 
@@ -110,22 +114,24 @@ pub(crate) fn zero_bucket(histogram: &FloatHistogram) -> Bucket {
 /// boundary.
 #[must_use]
 pub fn all_buckets(histogram: &FloatHistogram) -> Vec<Bucket> {
-    let zero = histogram.zero_threshold;
+    let zero_threshold = histogram.zero_threshold;
     let mut out = Vec::with_capacity(histogram.positive_buckets.len() + histogram.negative_buckets.len() + 1);
-    for (index, count) in sparse(&histogram.negative_spans, &histogram.negative_buckets).into_iter().rev() {
+    for (index, count) in
+        expand_spans(&histogram.negative_spans, &histogram.negative_buckets).into_iter().rev()
+    {
         let mut bucket = negative_bucket(index, count, histogram);
-        if bucket.upper < 0.0 && bucket.upper > -zero {
-            bucket.upper = -zero;
+        if bucket.upper < 0.0 && bucket.upper > -zero_threshold {
+            bucket.upper = -zero_threshold;
         }
         out.push(bucket);
     }
     if histogram.zero_count > 0.0 {
         out.push(zero_bucket(histogram));
     }
-    for (index, count) in sparse(&histogram.positive_spans, &histogram.positive_buckets) {
+    for (index, count) in expand_spans(&histogram.positive_spans, &histogram.positive_buckets) {
         let mut bucket = positive_bucket(index, count, histogram);
-        if bucket.lower > 0.0 && bucket.lower < zero {
-            bucket.lower = zero;
+        if bucket.lower > 0.0 && bucket.lower < zero_threshold {
+            bucket.lower = zero_threshold;
         }
         out.push(bucket);
     }
@@ -137,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_powers_of_two() {
+    fn computes_exponential_bounds() {
         assert_eq!(
             [exponential_bound(0, 0), exponential_bound(1, 0), exponential_bound(-3, 0)],
             [1.0, 2.0, 0.125]

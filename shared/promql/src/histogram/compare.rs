@@ -3,8 +3,8 @@
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::arithmetic::zero_count_within;
-use super::buckets::{bound, coarser_index, exponential_bound};
-use super::sparse;
+use super::buckets::{coarser_index, exponential_bound, upper_bound};
+use super::expand_spans;
 
 /// Returns whether the counter was reset between `previous` and `current`. An explicit hint takes precedence;
 /// otherwise a decrease in any count or an incompatible layout change is a reset.
@@ -22,7 +22,7 @@ pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) 
             return true;
         }
         if current.custom_values != previous.custom_values {
-            return custom_buckets_fell(current, previous);
+            return has_custom_bucket_decreased(current, previous);
         }
     }
     if current.schema > previous.schema || current.zero_threshold < previous.zero_threshold {
@@ -33,23 +33,23 @@ pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) 
         return true;
     }
     let side = |h: &FloatHistogram, positive: bool| match positive {
-        true => above_zero(sparse(&h.positive_spans, &h.positive_buckets), h.schema, current),
-        false => above_zero(sparse(&h.negative_spans, &h.negative_buckets), h.schema, current),
+        true => convert_to_layout(expand_spans(&h.positive_spans, &h.positive_buckets), h.schema, current),
+        false => convert_to_layout(expand_spans(&h.negative_spans, &h.negative_buckets), h.schema, current),
     };
     [true, false]
         .into_iter()
-        .any(|positive| buckets_fell(&side(current, positive), &side(previous, positive)))
+        .any(|positive| has_bucket_decreased(&side(current, positive), &side(previous, positive)))
 }
 
 /// Converts buckets to the resolution of `layout` and drops the buckets that its zero bucket covers.
-fn above_zero(buckets: Vec<(i32, f64)>, schema: i32, layout: &FloatHistogram) -> Vec<(i32, f64)> {
+fn convert_to_layout(buckets: Vec<(i32, f64)>, schema: i32, layout: &FloatHistogram) -> Vec<(i32, f64)> {
     let mut out: Vec<(i32, f64)> = Vec::with_capacity(buckets.len());
-    for (index, population) in buckets {
+    for (index, count) in buckets {
         let index =
             if layout.uses_custom_buckets() { index } else { coarser_index(index, schema, layout.schema) };
         match out.last_mut() {
-            Some((last, sum)) if *last == index => *sum += population,
-            _ => out.push((index, population)),
+            Some((last, sum)) if *last == index => *sum += count,
+            _ => out.push((index, count)),
         }
     }
     if !layout.uses_custom_buckets() && layout.zero_threshold != 0.0 {
@@ -58,17 +58,17 @@ fn above_zero(buckets: Vec<(i32, f64)>, schema: i32, layout: &FloatHistogram) ->
     out
 }
 
-fn buckets_fell(current: &[(i32, f64)], previous: &[(i32, f64)]) -> bool {
+fn has_bucket_decreased(current: &[(i32, f64)], previous: &[(i32, f64)]) -> bool {
     let mut current = current.iter().peekable();
-    for (index, before) in previous {
+    for (index, previous_count) in previous {
         while current.peek().is_some_and(|(i, _)| i < index) {
             current.next();
         }
-        let fell = match current.peek() {
-            Some((i, now)) if i == index => now < before,
-            _ => *before != 0.0,
+        let decreased = match current.peek() {
+            Some((i, current_count)) if i == index => current_count < previous_count,
+            _ => *previous_count != 0.0,
         };
-        if fell {
+        if decreased {
             return true;
         }
     }
@@ -76,24 +76,24 @@ fn buckets_fell(current: &[(i32, f64)], previous: &[(i32, f64)]) -> bool {
 }
 
 /// Returns whether the count decreased in any interval between the custom bounds that both histograms share.
-fn custom_buckets_fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
-    let rolled_up = |h: &FloatHistogram, after: f64, until: f64| {
-        sparse(&h.positive_spans, &h.positive_buckets)
+fn has_custom_bucket_decreased(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
+    let count_between = |h: &FloatHistogram, lower: f64, upper_limit: f64| {
+        expand_spans(&h.positive_spans, &h.positive_buckets)
             .into_iter()
             .filter(|(index, _)| {
-                let upper = bound(*index, h.schema, &h.custom_values);
-                upper > after && upper <= until
+                let upper = upper_bound(*index, h.schema, &h.custom_values);
+                upper > lower && upper <= upper_limit
             })
-            .map(|(_, population)| population)
+            .map(|(_, count)| count)
             .sum::<f64>()
     };
     let common = current.custom_values.iter().filter(|bound| previous.custom_values.contains(bound));
-    let mut after = f64::NEG_INFINITY;
-    for until in common.copied().chain([f64::INFINITY]) {
-        if rolled_up(current, after, until) < rolled_up(previous, after, until) {
+    let mut lower = f64::NEG_INFINITY;
+    for upper_limit in common.copied().chain([f64::INFINITY]) {
+        if count_between(current, lower, upper_limit) < count_between(previous, lower, upper_limit) {
             return true;
         }
-        after = until;
+        lower = upper_limit;
     }
     false
 }
@@ -103,8 +103,8 @@ fn custom_buckets_fell(current: &FloatHistogram, previous: &FloatHistogram) -> b
 pub(crate) fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     let bits = |values: &[(i32, f64)]| values.iter().map(|(i, v)| (*i, v.to_bits())).collect::<Vec<_>>();
     let side = |h: &FloatHistogram| {
-        let positive = sparse(&h.positive_spans, &h.positive_buckets);
-        let negative = sparse(&h.negative_spans, &h.negative_buckets);
+        let positive = expand_spans(&h.positive_spans, &h.positive_buckets);
+        let negative = expand_spans(&h.negative_spans, &h.negative_buckets);
         (bits(&positive), bits(&negative))
     };
     a.schema == b.schema
@@ -132,12 +132,12 @@ mod tests {
     }
 
     #[test]
-    fn a_falling_bucket_is_a_reset() {
+    fn decreased_bucket_count_is_a_reset() {
         assert!(!detect_reset(&counter(0, &[1.0, 3.0]), &counter(0, &[1.0, 2.0])));
         assert!(detect_reset(&counter(0, &[4.0, 1.0]), &counter(0, &[1.0, 2.0])));
         assert!(detect_reset(&counter(5, &[9.0]), &counter(0, &[1.0])));
         assert!(!detect_reset(&counter(0, &[9.0]), &counter(-1, &[0.0, 1.0])));
-        let told = FloatHistogram { counter_reset_hint: CounterResetHint::NotReset, ..counter(0, &[0.0]) };
-        assert!(!detect_reset(&told, &counter(0, &[1.0])));
+        let hinted = FloatHistogram { counter_reset_hint: CounterResetHint::NotReset, ..counter(0, &[0.0]) };
+        assert!(!detect_reset(&hinted, &counter(0, &[1.0])));
     }
 }

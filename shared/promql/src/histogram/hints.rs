@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tricord_model::{CounterResetHint, FloatHistogram, Points, is_stale};
+use tricord_model::{CounterResetHint, FloatHistogram, SeriesPoints, is_stale};
 
 use super::compare::detect_reset;
 
@@ -17,36 +17,39 @@ pub fn stored_reset_hint(previous: Option<&FloatHistogram>, current: &FloatHisto
         return CounterResetHint::Gauge;
     }
     let Some(previous) = previous else { return CounterResetHint::Unknown };
-    let breaks = current.counter_reset_hint == CounterResetHint::Reset
+    let starts_new_run = current.counter_reset_hint == CounterResetHint::Reset
         || previous.counter_reset_hint == CounterResetHint::Gauge
         || is_stale(previous.sum)
         || is_stale(current.sum)
         || current.schema != previous.schema
         || current.zero_threshold != previous.zero_threshold
         || current.custom_values != previous.custom_values
-        || fell(current, previous);
-    if breaks { CounterResetHint::Unknown } else { CounterResetHint::NotReset }
+        || bucket_count_decreased(current, previous);
+    if starts_new_run { CounterResetHint::Unknown } else { CounterResetHint::NotReset }
 }
 
 /// Applies [`stored_reset_hint`] to the histograms of a series, in timestamp order. A new run starts at the
 /// first sample and after each float.
-pub fn set_reset_hints(points: &mut Points) {
+pub fn set_reset_hints(points: &mut SeriesPoints) {
     let mut previous: Option<(u32, Arc<FloatHistogram>)> = None;
-    for (at, histogram) in &mut points.histograms {
-        let before = previous.as_ref().filter(|(place, _)| place + 1 == *at).map(|(_, before)| &**before);
-        let hint = stored_reset_hint(before, histogram);
-        let given = Arc::clone(histogram);
-        if hint != given.counter_reset_hint {
+    for (index, histogram) in &mut points.histograms {
+        let predecessor = previous
+            .as_ref()
+            .filter(|(previous_index, _)| previous_index + 1 == *index)
+            .map(|(_, predecessor)| &**predecessor);
+        let hint = stored_reset_hint(predecessor, histogram);
+        let original = Arc::clone(histogram);
+        if hint != original.counter_reset_hint {
             Arc::make_mut(histogram).counter_reset_hint = hint;
         }
-        previous = Some((*at, given));
+        previous = Some((*index, original));
     }
 }
 
 /// Returns whether the counts indicate a reset, ignoring the hint of `current`.
-fn fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
-    let told = current.counter_reset_hint != CounterResetHint::Unknown;
-    if told {
+fn bucket_count_decreased(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
+    let has_hint = current.counter_reset_hint != CounterResetHint::Unknown;
+    if has_hint {
         let unknown = FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..current.clone() };
         return detect_reset(&unknown, previous);
     }
@@ -55,7 +58,7 @@ fn fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
 
 /// Removes all buckets, for queries that read only counts and sums. Resets are detected first and stored in
 /// the hints.
-pub(crate) fn stats_only(points: &mut Points) {
+pub(crate) fn strip_buckets(points: &mut SeriesPoints) {
     let mut last: Option<Arc<FloatHistogram>> = None;
     for (_, histogram) in &mut points.histograms {
         let full = Arc::clone(histogram);
@@ -82,25 +85,26 @@ pub(crate) fn stats_only(points: &mut Points) {
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::{Sample, Value};
+    use tricord_model::{Sample, SampleValue};
 
     use super::*;
 
     #[test]
-    fn only_a_run_of_one_layout_is_known_to_have_no_reset() {
-        let of = |count: f64, schema: i32| FloatHistogram { count, schema, ..FloatHistogram::default() };
+    fn not_reset_requires_same_layout_and_no_decrease() {
+        let histogram =
+            |count: f64, schema: i32| FloatHistogram { count, schema, ..FloatHistogram::default() };
         let hint =
             |previous: &FloatHistogram, current: &FloatHistogram| stored_reset_hint(Some(previous), current);
-        assert_eq!(stored_reset_hint(None, &of(1.0, 0)), CounterResetHint::Unknown);
-        assert_eq!(hint(&of(1.0, 0), &of(2.0, 0)), CounterResetHint::NotReset);
-        assert_eq!(hint(&of(2.0, 0), &of(1.0, 0)), CounterResetHint::Unknown);
-        assert_eq!(hint(&of(1.0, 1), &of(2.0, 0)), CounterResetHint::Unknown);
+        assert_eq!(stored_reset_hint(None, &histogram(1.0, 0)), CounterResetHint::Unknown);
+        assert_eq!(hint(&histogram(1.0, 0), &histogram(2.0, 0)), CounterResetHint::NotReset);
+        assert_eq!(hint(&histogram(2.0, 0), &histogram(1.0, 0)), CounterResetHint::Unknown);
+        assert_eq!(hint(&histogram(1.0, 1), &histogram(2.0, 0)), CounterResetHint::Unknown);
     }
 
     #[test]
-    fn runs_begin_anew_behind_floats() {
-        let of = |count: f64, counter_reset_hint: CounterResetHint| {
-            Value::Histogram(Arc::new(FloatHistogram {
+    fn float_sample_starts_new_run() {
+        let histogram = |count: f64, counter_reset_hint: CounterResetHint| {
+            SampleValue::Histogram(Arc::new(FloatHistogram {
                 count,
                 counter_reset_hint,
                 ..FloatHistogram::default()
@@ -108,19 +112,22 @@ mod tests {
         };
         use CounterResetHint::{Gauge, NotReset, Reset, Unknown};
         let values = [
-            of(1.0, NotReset),
-            of(2.0, Unknown),
-            Value::Float(3.0),
-            of(3.0, Unknown),
-            of(4.0, Reset),
-            of(5.0, NotReset),
-            of(1.0, NotReset),
-            of(2.0, Gauge),
-            of(3.0, Unknown),
+            histogram(1.0, NotReset),
+            histogram(2.0, Unknown),
+            SampleValue::Float(3.0),
+            histogram(3.0, Unknown),
+            histogram(4.0, Reset),
+            histogram(5.0, NotReset),
+            histogram(1.0, NotReset),
+            histogram(2.0, Gauge),
+            histogram(3.0, Unknown),
         ];
-        let samples =
-            values.into_iter().enumerate().map(|(at, value)| Sample { t_ms: at as i64, start_ms: 0, value });
-        let mut points: Points = samples.collect();
+        let samples = values.into_iter().enumerate().map(|(index, value)| Sample {
+            t_ms: index as i64,
+            start_ms: 0,
+            value,
+        });
+        let mut points: SeriesPoints = samples.collect();
         set_reset_hints(&mut points);
         let hints: Vec<_> = points.histograms.iter().map(|(_, h)| h.counter_reset_hint).collect();
         assert_eq!(hints, [Unknown, NotReset, Unknown, Unknown, NotReset, Unknown, Gauge, Unknown]);

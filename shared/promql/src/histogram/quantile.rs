@@ -7,10 +7,10 @@ use crate::summation::KahanSum;
 
 /// How NaN observations affected a quantile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NanNote {
+pub(crate) enum NanWarning {
     None,
     /// The quantile falls among the NaN observations, so the result is NaN.
-    Result,
+    NanResult,
     /// NaN observations are included in the count but not in any bucket, so the result is skewed higher.
     Skew,
 }
@@ -27,15 +27,15 @@ fn narrow_zero_bucket(histogram: &FloatHistogram, bucket: &mut Bucket) {
 
 /// Returns the `q`-quantile. Interpolation is exponential, except that it is linear in the zero bucket and in
 /// custom buckets.
-pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanNote) {
+pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanWarning) {
     if q < 0.0 {
-        return (f64::NEG_INFINITY, NanNote::None);
+        return (f64::NEG_INFINITY, NanWarning::None);
     }
     if q > 1.0 {
-        return (f64::INFINITY, NanNote::None);
+        return (f64::INFINITY, NanWarning::None);
     }
     if histogram.count == 0.0 || q.is_nan() {
-        return (f64::NAN, NanNote::None);
+        return (f64::NAN, NanWarning::None);
     }
     let observed_nan = histogram.sum.is_nan();
     // Count from the nearer end for precision. NaN observations are in no bucket and rank highest, so they
@@ -63,29 +63,33 @@ pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanNote) {
     if histogram.uses_custom_buckets() {
         if bucket.lower == f64::NEG_INFINITY {
             if bucket.upper <= 0.0 {
-                return (bucket.upper, NanNote::None);
+                return (bucket.upper, NanWarning::None);
             }
             bucket.lower = 0.0;
         } else if bucket.upper == f64::INFINITY {
-            return (bucket.lower, NanNote::None);
+            return (bucket.lower, NanWarning::None);
         }
     } else if bucket.lower < 0.0 && bucket.upper > 0.0 {
         narrow_zero_bucket(histogram, &mut bucket);
     }
     count = count.min(histogram.count);
     if count < rank {
-        return if observed_nan { (f64::NAN, NanNote::Result) } else { (bucket.upper, NanNote::None) };
+        return if observed_nan {
+            (f64::NAN, NanWarning::NanResult)
+        } else {
+            (bucket.upper, NanWarning::None)
+        };
     }
-    let mut note = NanNote::None;
+    let mut warning = NanWarning::None;
     let in_bucket = if forward { rank - (count - bucket.count) } else { count - rank };
     rank = in_bucket;
     if observed_nan && count + rest.map(|bucket| bucket.count).sum::<f64>() < histogram.count {
-        note = NanNote::Skew;
+        warning = NanWarning::Skew;
     }
-    (within(histogram, &bucket, rank / bucket.count), note)
+    (interpolate_in_bucket(histogram, &bucket, rank / bucket.count), warning)
 }
 
-fn within(histogram: &FloatHistogram, bucket: &Bucket, fraction: f64) -> f64 {
+fn interpolate_in_bucket(histogram: &FloatHistogram, bucket: &Bucket, fraction: f64) -> f64 {
     if histogram.uses_custom_buckets() || (bucket.lower <= 0.0 && bucket.upper >= 0.0) {
         return bucket.lower + (bucket.upper - bucket.lower) * fraction;
     }
@@ -107,29 +111,29 @@ pub(crate) fn fraction(lower: f64, upper: f64, histogram: &FloatHistogram) -> (f
     }
     let buckets = all_buckets(histogram);
     let mut count = histogram.count;
-    let mut nans = false;
+    let mut has_nans = false;
     if histogram.sum.is_nan() {
         count = buckets.iter().map(|bucket| bucket.count).sum();
-        nans = count < histogram.count;
+        has_nans = count < histogram.count;
     }
-    let rank = |value: f64| rank_of(value, histogram, &buckets).map_or(count, |rank| rank.min(count));
-    ((rank(upper) - rank(lower)) / histogram.count, nans)
+    let rank = |value: f64| rank_at(value, histogram, &buckets).map_or(count, |rank| rank.min(count));
+    ((rank(upper) - rank(lower)) / histogram.count, has_nans)
 }
 
 /// Returns the estimated number of observations below `value`, or `None` if `value` is above all buckets.
-fn rank_of(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option<f64> {
+fn rank_at(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option<f64> {
     let mut rank = 0.0;
     for bucket in buckets {
         let mut bucket = *bucket;
-        let is_zero = bucket.lower <= 0.0 && bucket.upper >= 0.0;
-        if is_zero {
+        let is_zero_bucket = bucket.lower <= 0.0 && bucket.upper >= 0.0;
+        if is_zero_bucket {
             narrow_zero_bucket(histogram, &mut bucket);
         }
         if bucket.lower >= value {
             return Some(rank);
         }
         if bucket.lower < value && bucket.upper > value {
-            let linear = histogram.uses_custom_buckets() || is_zero;
+            let linear = histogram.uses_custom_buckets() || is_zero_bucket;
             if linear && bucket.lower == f64::NEG_INFINITY {
                 return Some(bucket.count);
             }
@@ -150,8 +154,8 @@ pub(crate) fn variance(histogram: &FloatHistogram) -> f64 {
         } else if bucket.lower <= 0.0 && bucket.upper >= 0.0 {
             0.0
         } else {
-            let middle = (bucket.upper * bucket.lower).sqrt();
-            if bucket.upper < 0.0 { -middle } else { middle }
+            let midpoint = (bucket.upper * bucket.lower).sqrt();
+            if bucket.upper < 0.0 { -midpoint } else { midpoint }
         };
         let delta = value - mean;
         sum.add(bucket.count * delta * delta);
@@ -186,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_add_up() {
+    fn computes_fraction_between_bounds() {
         assert_eq!(fraction(f64::NEG_INFINITY, f64::INFINITY, &example()), (1.0, false));
         assert_eq!(fraction(1.0, 2.0, &example()).0, 3.0 / 12.0);
     }

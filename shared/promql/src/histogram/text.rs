@@ -3,11 +3,11 @@
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::buckets::{Bucket, negative_bucket, positive_bucket, zero_bucket};
-use super::{compact, sparse};
+use super::{compact, expand_spans};
 use crate::text::float_g;
 
 /// Formats a histogram like `{count:2, sum:3, (1,2]:2}`.
-pub(crate) fn describe(histogram: &FloatHistogram) -> String {
+pub(crate) fn format_histogram(histogram: &FloatHistogram) -> String {
     let mut out = format!("{{count:{}, sum:{}", float_g(histogram.count), float_g(histogram.sum));
     let mut push = |bucket: Bucket| {
         if bucket.count == 0.0 {
@@ -18,13 +18,15 @@ pub(crate) fn describe(histogram: &FloatHistogram) -> String {
         let (lower, upper, count) = (float_g(bucket.lower), float_g(bucket.upper), float_g(bucket.count));
         out.push_str(&format!(", {open}{lower},{upper}{close}:{count}"));
     };
-    for (index, count) in sparse(&histogram.negative_spans, &histogram.negative_buckets).into_iter().rev() {
+    for (index, count) in
+        expand_spans(&histogram.negative_spans, &histogram.negative_buckets).into_iter().rev()
+    {
         push(negative_bucket(index, count, histogram));
     }
     if histogram.zero_count != 0.0 {
         push(zero_bucket(histogram));
     }
-    for (index, count) in sparse(&histogram.positive_spans, &histogram.positive_buckets) {
+    for (index, count) in expand_spans(&histogram.positive_spans, &histogram.positive_buckets) {
         push(positive_bucket(index, count, histogram));
     }
     out.push('}');
@@ -33,7 +35,7 @@ pub(crate) fn describe(histogram: &FloatHistogram) -> String {
 
 /// Formats a histogram in promqltest notation, like `{{schema:1 count:2 sum:3 buckets:[2]}}`.
 #[must_use]
-pub fn test_expression(histogram: &FloatHistogram) -> String {
+pub fn format_test_expression(histogram: &FloatHistogram) -> String {
     let mut histogram = histogram.clone();
     compact(&mut histogram);
     let h = &histogram;
@@ -61,7 +63,7 @@ pub fn test_expression(histogram: &FloatHistogram) -> String {
     for (prefix, spans, buckets) in
         [("", &h.positive_spans, &h.positive_buckets), ("n_", &h.negative_spans, &h.negative_buckets)]
     {
-        let all = sparse(spans, buckets);
+        let all = expand_spans(spans, buckets);
         let (Some((first, _)), Some((last, _))) = (all.first(), all.last()) else { continue };
         if *first != 0 {
             parts.push(format!("{prefix}offset:{first}"));
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_are_shown_with_their_borders() {
+    fn formats_buckets_in_both_notations() {
         let histogram = FloatHistogram {
             count: 3.0,
             sum: 4.5,
@@ -90,7 +92,10 @@ mod tests {
             negative_buckets: vec![1.0],
             ..FloatHistogram::default()
         };
-        assert_eq!(describe(&histogram), "{count:3, sum:4.5, [-1,-0.5):1, (1,2]:2}");
-        assert_eq!(test_expression(&histogram), "{{count:3 sum:4.5 offset:1 buckets:[2] n_buckets:[1]}}");
+        assert_eq!(format_histogram(&histogram), "{count:3, sum:4.5, [-1,-0.5):1, (1,2]:2}");
+        assert_eq!(
+            format_test_expression(&histogram),
+            "{{count:3 sum:4.5 offset:1 buckets:[2] n_buckets:[1]}}"
+        );
     }
 }

@@ -3,17 +3,17 @@
 use tricord_model::FloatHistogram;
 
 use super::buckets::{Bucket, negative_bucket, positive_bucket, zero_bucket};
-use super::{compact, sparse};
+use super::{compact, expand_spans};
 
 /// The side of the bound on which observations are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub(crate) enum KeepSide {
     Below,
     Above,
 }
 
 /// The count and estimated sum of the remaining observations.
-struct Kept {
+struct TrimmedTotals {
     count: f64,
     sum: f64,
     changed: bool,
@@ -21,32 +21,33 @@ struct Kept {
 
 /// Keeps the observations below `bound` if `trim_upper` is set, and those above it otherwise. A bucket that
 /// contains the bound is interpolated, and the sum is estimated from the midpoints of the remaining buckets.
-pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, upper: bool) {
-    let keep = if upper { Keep::Below } else { Keep::Above };
+pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, trim_upper: bool) {
+    let keep = if trim_upper { KeepSide::Below } else { KeepSide::Above };
     let custom = histogram.uses_custom_buckets();
-    let mut kept = Kept { count: 0.0, sum: 0.0, changed: false };
-    let positive = sparse(&histogram.positive_spans, &histogram.positive_buckets);
-    let negative = sparse(&histogram.negative_spans, &histogram.negative_buckets);
-    let has = |side: &[(i32, f64)]| side.iter().any(|(_, population)| *population != 0.0);
-    let (has_positive, has_negative) = (has(&positive), has(&negative));
-    for (at, (index, population)) in positive.iter().enumerate() {
-        let bucket = positive_bucket(*index, *population, histogram);
-        histogram.positive_buckets[at] = trim_bucket(&bucket, bound, keep, true, custom, &mut kept);
+    let mut totals = TrimmedTotals { count: 0.0, sum: 0.0, changed: false };
+    let positive = expand_spans(&histogram.positive_spans, &histogram.positive_buckets);
+    let negative = expand_spans(&histogram.negative_spans, &histogram.negative_buckets);
+    let is_populated = |side: &[(i32, f64)]| side.iter().any(|(_, count)| *count != 0.0);
+    let (has_positive, has_negative) = (is_populated(&positive), is_populated(&negative));
+    for (position, (index, count)) in positive.iter().enumerate() {
+        let bucket = positive_bucket(*index, *count, histogram);
+        histogram.positive_buckets[position] = trim_bucket(&bucket, bound, keep, true, custom, &mut totals);
     }
-    for (at, (index, population)) in negative.iter().enumerate() {
-        let bucket = negative_bucket(*index, *population, histogram);
-        histogram.negative_buckets[at] = trim_bucket(&bucket, bound, keep, false, custom, &mut kept);
+    for (position, (index, count)) in negative.iter().enumerate() {
+        let bucket = negative_bucket(*index, *count, histogram);
+        histogram.negative_buckets[position] = trim_bucket(&bucket, bound, keep, false, custom, &mut totals);
     }
     if histogram.zero_count > 0.0 {
-        let (count, middle) = trim_zero(&zero_bucket(histogram), bound, has_negative, has_positive, keep);
-        kept.changed |= histogram.zero_count != count;
+        let (count, midpoint) =
+            trim_zero_bucket(&zero_bucket(histogram), bound, has_negative, has_positive, keep);
+        totals.changed |= histogram.zero_count != count;
         histogram.zero_count = count;
-        kept.sum += middle * count;
-        kept.count += count;
+        totals.sum += midpoint * count;
+        totals.count += count;
     }
-    if kept.changed {
-        histogram.count = kept.count;
-        histogram.sum = kept.sum;
+    if totals.changed {
+        histogram.count = totals.count;
+        histogram.sum = totals.sum;
         compact(histogram);
     }
 }
@@ -55,37 +56,37 @@ pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, upper: bool) {
 fn trim_bucket(
     bucket: &Bucket,
     bound: f64,
-    keep: Keep,
+    keep: KeepSide,
     positive: bool,
     custom: bool,
-    kept: &mut Kept,
+    totals: &mut TrimmedTotals,
 ) -> f64 {
     if bucket.count == 0.0 {
         return bucket.count;
     }
-    let (whole, part) = match keep {
-        Keep::Below => (bucket.upper <= bound, bucket.lower < bound),
-        Keep::Above => (bucket.lower >= bound, bucket.upper > bound),
+    let (keeps_all, keeps_some) = match keep {
+        KeepSide::Below => (bucket.upper <= bound, bucket.lower < bound),
+        KeepSide::Above => (bucket.lower >= bound, bucket.upper > bound),
     };
-    if whole {
-        kept.count += bucket.count;
-        kept.sum += middle(bucket.lower, bucket.upper, positive, custom) * bucket.count;
+    if keeps_all {
+        totals.count += bucket.count;
+        totals.sum += bucket_midpoint(bucket.lower, bucket.upper, positive, custom) * bucket.count;
         return bucket.count;
     }
-    if !part {
-        kept.changed = true;
+    if !keeps_some {
+        totals.changed = true;
         return 0.0;
     }
-    let (count, middle) = split(bucket, bound, keep, positive, custom);
-    kept.count += count;
-    kept.sum += middle * count;
-    kept.changed |= count != bucket.count;
+    let (count, midpoint) = split_bucket(bucket, bound, keep, positive, custom);
+    totals.count += count;
+    totals.sum += midpoint * count;
+    totals.changed |= count != bucket.count;
     count
 }
 
-fn split(bucket: &Bucket, bound: f64, keep: Keep, positive: bool, custom: bool) -> (f64, f64) {
+fn split_bucket(bucket: &Bucket, bound: f64, keep: KeepSide, positive: bool, custom: bool) -> (f64, f64) {
     if bucket.lower == f64::NEG_INFINITY || bucket.upper == f64::INFINITY {
-        return split_infinite(bucket, bound, keep);
+        return split_infinite_bucket(bucket, bound, keep);
     }
     let below = if bound <= bucket.lower {
         0.0
@@ -95,8 +96,8 @@ fn split(bucket: &Bucket, bound: f64, keep: Keep, positive: bool, custom: bool) 
         bucket.count * bucket.fraction_below(bound, custom)
     };
     match keep {
-        Keep::Below => (below, middle(bucket.lower, bound, positive, custom)),
-        Keep::Above => (bucket.count - below, middle(bound, bucket.upper, positive, custom)),
+        KeepSide::Below => (below, bucket_midpoint(bucket.lower, bound, positive, custom)),
+        KeepSide::Above => (bucket.count - below, bucket_midpoint(bound, bucket.upper, positive, custom)),
     }
 }
 
@@ -106,45 +107,51 @@ fn finite_or_zero(value: f64) -> f64 {
 
 /// Splits a bucket with an infinite boundary. It cannot be interpolated in general, so the estimate is based
 /// on its finite boundary.
-fn split_infinite(bucket: &Bucket, bound: f64, keep: Keep) -> (f64, f64) {
+fn split_infinite_bucket(bucket: &Bucket, bound: f64, keep: KeepSide) -> (f64, f64) {
     let Bucket { lower, upper, count, .. } = *bucket;
     if lower != f64::NEG_INFINITY {
         return match keep {
-            Keep::Above if bound >= lower => (count, bound),
+            KeepSide::Above if bound >= lower => (count, bound),
             _ => (0.0, finite_or_zero(lower)),
         };
     }
     let finite_upper = upper != f64::INFINITY;
     match keep {
-        Keep::Below if bound >= upper => (count, 0.0),
+        KeepSide::Below if bound >= upper => (count, 0.0),
         // The lowest bucket is assumed to start at zero if its upper bound is positive.
-        Keep::Below if bound > 0.0 && upper > 0.0 && finite_upper => (count * bound / upper, bound / 2.0),
-        Keep::Below if upper <= 0.0 => (count, bound),
-        Keep::Above if bound <= lower => (count, 0.0),
-        Keep::Above if bound >= 0.0 && upper > bound && finite_upper => {
+        KeepSide::Below if bound > 0.0 && upper > 0.0 && finite_upper => (count * bound / upper, bound / 2.0),
+        KeepSide::Below if upper <= 0.0 => (count, bound),
+        KeepSide::Above if bound <= lower => (count, 0.0),
+        KeepSide::Above if bound >= 0.0 && upper > bound && finite_upper => {
             (count * (1.0 - bound / upper), (bound + upper) / 2.0)
         }
         _ => (0.0, finite_or_zero(upper)),
     }
 }
 
-fn trim_zero(bucket: &Bucket, bound: f64, has_negative: bool, has_positive: bool, keep: Keep) -> (f64, f64) {
+fn trim_zero_bucket(
+    bucket: &Bucket,
+    bound: f64,
+    has_negative: bool,
+    has_positive: bool,
+    keep: KeepSide,
+) -> (f64, f64) {
     let upper = if has_negative && !has_positive { 0.0 } else { bucket.upper };
     let lower = if has_positive && !has_negative { 0.0 } else { bucket.lower };
-    let whole = (bucket.count, (lower + upper) / 2.0);
+    let entire_bucket = (bucket.count, (lower + upper) / 2.0);
     match keep {
-        Keep::Below if bound <= lower => (0.0, 0.0),
-        Keep::Below if bound >= upper => whole,
-        Keep::Below => (bucket.count * (bound - lower) / (upper - lower), (lower + bound) / 2.0),
-        Keep::Above if bound <= lower => whole,
-        Keep::Above if bound >= upper => (0.0, 0.0),
-        Keep::Above => (bucket.count * (upper - bound) / (upper - lower), (bound + upper) / 2.0),
+        KeepSide::Below if bound <= lower => (0.0, 0.0),
+        KeepSide::Below if bound >= upper => entire_bucket,
+        KeepSide::Below => (bucket.count * (bound - lower) / (upper - lower), (lower + bound) / 2.0),
+        KeepSide::Above if bound <= lower => entire_bucket,
+        KeepSide::Above if bound >= upper => (0.0, 0.0),
+        KeepSide::Above => (bucket.count * (upper - bound) / (upper - lower), (bound + upper) / 2.0),
     }
 }
 
 /// Returns the midpoint of an interval: the arithmetic mean if `linear` is set, and the geometric mean
 /// otherwise.
-fn middle(lower: f64, upper: f64, positive: bool, linear: bool) -> f64 {
+fn bucket_midpoint(lower: f64, upper: f64, positive: bool, linear: bool) -> f64 {
     if lower.is_infinite() {
         return match upper {
             upper if upper.is_infinite() => 0.0,
@@ -158,8 +165,8 @@ fn middle(lower: f64, upper: f64, positive: bool, linear: bool) -> f64 {
     if linear {
         return (lower + upper) / 2.0;
     }
-    let middle = (lower * upper).abs().sqrt();
-    if positive { middle } else { -middle }
+    let midpoint = (lower * upper).abs().sqrt();
+    if positive { midpoint } else { -midpoint }
 }
 
 #[cfg(test)]
@@ -169,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_beyond_the_bound_go() {
+    fn drops_buckets_beyond_bound() {
         let mut histogram = FloatHistogram {
             count: 7.0,
             sum: 20.0,

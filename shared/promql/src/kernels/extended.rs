@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::rate::{add, subtract};
-use super::{KernelContext, Out, Window};
-use crate::annotations::{HistogramOp, Notes};
+use super::{KernelContext, SampleWindow, WindowValue};
+use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Pos, RangeMode};
 use crate::histogram;
 
@@ -25,7 +25,7 @@ pub(crate) fn interpolate_histograms(
     right: &FloatHistogram,
     times: (i64, i64, i64),
     is_counter: bool,
-    notes: &mut Notes,
+    annotations: &mut AnnotationCollector,
     pos: Pos,
     name: &str,
 ) -> Option<FloatHistogram> {
@@ -36,33 +36,34 @@ pub(crate) fn interpolate_histograms(
     if t == right_t {
         return Some(right.clone());
     }
-    let share = (t - left_t) as f64 / (right_t - left_t) as f64;
+    let fraction = (t - left_t) as f64 / (right_t - left_t) as f64;
     let mut value = right.clone();
     if is_counter && histogram::detect_reset(right, left) {
-        histogram::scale(&mut value, share);
+        histogram::scale(&mut value, fraction);
         return Some(value);
     }
-    let mut note = |combined: Result<histogram::Combined, histogram::Incompatible>, op| match combined {
-        Ok(combined) => {
-            if combined.bounds_reconciled {
-                notes.mismatched_custom_buckets(pos, op);
+    let mut annotate =
+        |result: Result<histogram::CombineFlags, histogram::IncompatibleSchemas>, op| match result {
+            Ok(flags) => {
+                if flags.bounds_reconciled {
+                    annotations.info_mismatched_custom_buckets(pos, op);
+                }
+                Some(())
             }
-            Some(())
-        }
-        Err(histogram::Incompatible) => {
-            notes.mixed_schemas(pos, name);
-            None
-        }
-    };
-    note(histogram::subtract(&mut value, left), HistogramOp::Sub)?;
-    histogram::scale(&mut value, share);
-    note(histogram::add(&mut value, left), HistogramOp::Add)?;
+            Err(histogram::IncompatibleSchemas) => {
+                annotations.warn_mixed_schemas(pos, name);
+                None
+            }
+        };
+    annotate(histogram::subtract(&mut value, left), HistogramOp::Sub)?;
+    histogram::scale(&mut value, fraction);
+    annotate(histogram::add(&mut value, left), HistogramOp::Add)?;
     Some(value)
 }
 
 /// Returns the indexes of the first and last sample to use, or `None` if the samples are all outside the
 /// range on one side.
-fn borders(context: &KernelContext<'_>, t_ms: &[i64]) -> Option<(usize, usize)> {
+fn boundary_samples(context: &KernelContext<'_>, t_ms: &[i64]) -> Option<(usize, usize)> {
     let mut last = t_ms.len() - 1;
     let first = t_ms[..last].partition_point(|t| *t <= context.start_ms).saturating_sub(1);
     let smoothed = context.mode == RangeMode::Smoothed;
@@ -100,12 +101,12 @@ fn right_value(t_ms: &[i64], values: &[f64], last: usize, end: i64, smoothed: bo
 
 pub(crate) fn float_rate(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     is_counter: bool,
     is_rate: bool,
-) -> Option<Out> {
+) -> Option<WindowValue> {
     let (t_ms, values) = (window.t_ms, window.floats);
-    let (first, last) = borders(context, t_ms)?;
+    let (first, last) = boundary_samples(context, t_ms)?;
     let smoothed = context.mode == RangeMode::Smoothed;
     let left = left_value(t_ms, values, first, context.start_ms, smoothed, is_counter);
     let right = right_value(t_ms, values, last, context.end_ms, smoothed, is_counter);
@@ -121,12 +122,12 @@ pub(crate) fn float_rate(
             previous = *value;
         }
     }
-    Some(Out::Float(if is_rate { difference / context.range_seconds() } else { difference }))
+    Some(WindowValue::Float(if is_rate { difference / context.range_seconds() } else { difference }))
 }
 
 /// Returns the result of a bare `anchored` or `smoothed` range selector: a sample at each boundary, and the
 /// samples between them.
-pub(crate) fn extend(
+pub(crate) fn extend_to_boundaries(
     t_ms: &[i64],
     values: &[f64],
     start: i64,
@@ -152,21 +153,21 @@ pub(crate) fn extend(
 
 pub(crate) fn histogram_rate(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     is_counter: bool,
     is_rate: bool,
-) -> Option<Out> {
+) -> Option<WindowValue> {
     let (t_ms, values) = (window.histogram_t_ms, window.histograms);
-    let (first, last) = borders(context, t_ms)?;
+    let (first, last) = boundary_samples(context, t_ms)?;
     let used = values.get(first..=last)?;
-    let custom = used[0].uses_custom_buckets();
+    let is_custom = used[0].uses_custom_buckets();
     for histogram in used {
-        if histogram.uses_custom_buckets() != custom {
-            context.notes.mixed_schemas(context.pos, context.name);
+        if histogram.uses_custom_buckets() != is_custom {
+            context.annotations.warn_mixed_schemas(context.pos, context.name);
             return None;
         }
         if is_counter && is_gauge(histogram) {
-            context.notes.not_a_counter(context.pos, context.name);
+            context.annotations.warn_not_a_counter(context.pos, context.name);
         }
     }
     let smoothed = context.mode == RangeMode::Smoothed;
@@ -178,7 +179,7 @@ pub(crate) fn histogram_rate(
             &values[first + 1],
             times,
             is_counter,
-            context.notes,
+            context.annotations,
             pos,
             name,
         )?
@@ -187,13 +188,21 @@ pub(crate) fn histogram_rate(
     };
     let right = if smoothed && last > 0 && t_ms[last] > context.end_ms {
         let times = (t_ms[last - 1], t_ms[last], context.end_ms);
-        interpolate_histograms(&values[last - 1], &values[last], times, is_counter, context.notes, pos, name)?
+        interpolate_histograms(
+            &values[last - 1],
+            &values[last],
+            times,
+            is_counter,
+            context.annotations,
+            pos,
+            name,
+        )?
     } else {
         (*values[last]).clone()
     };
-    let gauges = is_gauge(&left) && is_gauge(&right);
-    if !is_counter && !gauges {
-        context.notes.not_a_gauge(pos, name);
+    let are_gauges = is_gauge(&left) && is_gauge(&right);
+    if !is_counter && !are_gauges {
+        context.annotations.warn_not_a_gauge(pos, name);
     }
     let mut difference = right.clone();
     subtract(context, &mut difference, &left)?;
@@ -206,7 +215,7 @@ pub(crate) fn histogram_rate(
     }
     difference.counter_reset_hint = CounterResetHint::Gauge;
     histogram::compact(&mut difference);
-    Some(Out::Histogram(difference))
+    Some(WindowValue::Histogram(difference))
 }
 
 fn is_gauge(histogram: &FloatHistogram) -> bool {
@@ -216,7 +225,7 @@ fn is_gauge(histogram: &FloatHistogram) -> bool {
 /// Adds the counter's value before each reset within the range to `difference`.
 fn correct_for_resets(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     (first, last): (usize, usize),
     left: FloatHistogram,
     right: &FloatHistogram,
@@ -226,8 +235,8 @@ fn correct_for_resets(
     let mut from = first + 1;
     let mut previous = Arc::new(left);
     let smoothed = context.mode == RangeMode::Smoothed;
-    let before = smoothed && t_ms[first] < context.start_ms;
-    if before && histogram::detect_reset(&values[first + 1], &values[first]) {
+    let is_left_interpolated = smoothed && t_ms[first] < context.start_ms;
+    if is_left_interpolated && histogram::detect_reset(&values[first + 1], &values[first]) {
         // The left boundary was interpolated from zero, so it already accounts for this reset.
         previous = Arc::clone(&values[first + 1]);
         from += 1;
@@ -236,21 +245,22 @@ fn correct_for_resets(
         return Some(());
     }
     let mut correction: Option<FloatHistogram> = None;
-    let mut reset = |context: &mut KernelContext<'_>, lost: &FloatHistogram| match &mut correction {
-        None => {
-            correction = Some(lost.clone());
-            Some(())
-        }
-        Some(sum) => add(context, sum, lost),
-    };
+    let mut add_correction =
+        |context: &mut KernelContext<'_>, before_reset: &FloatHistogram| match &mut correction {
+            None => {
+                correction = Some(before_reset.clone());
+                Some(())
+            }
+            Some(sum) => add(context, sum, before_reset),
+        };
     for value in &values[from..last] {
         if histogram::detect_reset(value, &previous) {
-            reset(context, &previous)?;
+            add_correction(context, &previous)?;
         }
         previous = Arc::clone(value);
     }
     if histogram::detect_reset(right, &previous) {
-        reset(context, &previous)?;
+        add_correction(context, &previous)?;
     }
     match correction {
         Some(correction) => add(context, difference, &correction),
@@ -263,14 +273,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn borders_are_interpolated_or_taken_over() {
+    fn boundary_values_are_interpolated_or_carried_forward() {
         let (t_ms, values) = ([0, 10, 20, 30], [0.0, 1.0, 2.0, 3.0]);
-        assert_eq!(extend(&t_ms, &values, 5, 25, true), (vec![5, 10, 20, 25], vec![0.5, 1.0, 2.0, 2.5]));
         assert_eq!(
-            extend(&t_ms[..3], &values[..3], 5, 25, false),
+            extend_to_boundaries(&t_ms, &values, 5, 25, true),
+            (vec![5, 10, 20, 25], vec![0.5, 1.0, 2.0, 2.5])
+        );
+        assert_eq!(
+            extend_to_boundaries(&t_ms[..3], &values[..3], 5, 25, false),
             (vec![5, 10, 20, 25], vec![0.0, 1.0, 2.0, 2.0])
         );
-        assert_eq!(extend(&t_ms[..1], &values[..1], 5, 25, false), (vec![], vec![]));
+        assert_eq!(extend_to_boundaries(&t_ms[..1], &values[..1], 5, 25, false), (vec![], vec![]));
         assert_eq!(interpolate((0, 10.0), (10, 4.0), 5, true), 2.0);
     }
 }

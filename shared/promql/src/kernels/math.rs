@@ -1,13 +1,13 @@
 //! Element-wise functions over floats.
 
-use tricord_series::{Arithmetic, Comparison, FloatOperator};
+use tricord_series::{ArithmeticOperator, Comparison, FloatOperator};
 
 use crate::ast::BinaryOp;
-use crate::calendar::{civil_of_value, days_in_month};
+use crate::calendar::{civil_from_sample, days_in_month};
 use crate::functions::Function;
 
 /// Returns the kernel of an element-wise PromQL function, or `None` for other functions.
-pub(crate) fn elementwise(function: Function) -> Option<fn(f64) -> f64> {
+pub(crate) fn elementwise_kernel(function: Function) -> Option<fn(f64) -> f64> {
     use Function as F;
     Some(match function {
         F::Abs => f64::abs,
@@ -41,25 +41,25 @@ pub(crate) fn elementwise(function: Function) -> Option<fn(f64) -> f64> {
                 v
             }
         },
-        _ => return date(function),
+        _ => return date_kernel(function),
     })
 }
 
 /// Returns the kernel of a date function. Its argument is a Unix time in seconds.
-fn date(function: Function) -> Option<fn(f64) -> f64> {
+fn date_kernel(function: Function) -> Option<fn(f64) -> f64> {
     use Function as F;
     Some(match function {
-        F::DayOfMonth => |t| f64::from(civil_of_value(t).day),
-        F::DayOfWeek => |t| f64::from(civil_of_value(t).weekday),
-        F::DayOfYear => |t| f64::from(civil_of_value(t).day_of_year),
+        F::DayOfMonth => |t| f64::from(civil_from_sample(t).day),
+        F::DayOfWeek => |t| f64::from(civil_from_sample(t).weekday),
+        F::DayOfYear => |t| f64::from(civil_from_sample(t).day_of_year),
         F::DaysInMonth => |t| {
-            let civil = civil_of_value(t);
+            let civil = civil_from_sample(t);
             f64::from(days_in_month(civil.year, civil.month))
         },
-        F::Hour => |t| f64::from(civil_of_value(t).hour),
-        F::Minute => |t| f64::from(civil_of_value(t).minute),
-        F::Month => |t| f64::from(civil_of_value(t).month),
-        F::Year => |t| civil_of_value(t).year as f64,
+        F::Hour => |t| f64::from(civil_from_sample(t).hour),
+        F::Minute => |t| f64::from(civil_from_sample(t).minute),
+        F::Month => |t| f64::from(civil_from_sample(t).month),
+        F::Year => |t| civil_from_sample(t).year as f64,
         _ => return None,
     })
 }
@@ -69,13 +69,13 @@ fn date(function: Function) -> Option<fn(f64) -> f64> {
 pub(crate) fn float_operator(op: BinaryOp, return_bool: bool) -> Option<FloatOperator> {
     let compare = |comparison| FloatOperator::from_comparison(comparison, return_bool);
     Some(match op {
-        BinaryOp::Add => FloatOperator::Arithmetic(Arithmetic::Add),
-        BinaryOp::Sub => FloatOperator::Arithmetic(Arithmetic::Sub),
-        BinaryOp::Mul => FloatOperator::Arithmetic(Arithmetic::Mul),
-        BinaryOp::Div => FloatOperator::Arithmetic(Arithmetic::Div),
-        BinaryOp::Mod => FloatOperator::Arithmetic(Arithmetic::Mod),
-        BinaryOp::Pow => FloatOperator::Arithmetic(Arithmetic::Pow),
-        BinaryOp::Atan2 => FloatOperator::Arithmetic(Arithmetic::Atan2),
+        BinaryOp::Add => FloatOperator::Arithmetic(ArithmeticOperator::Add),
+        BinaryOp::Sub => FloatOperator::Arithmetic(ArithmeticOperator::Sub),
+        BinaryOp::Mul => FloatOperator::Arithmetic(ArithmeticOperator::Mul),
+        BinaryOp::Div => FloatOperator::Arithmetic(ArithmeticOperator::Div),
+        BinaryOp::Mod => FloatOperator::Arithmetic(ArithmeticOperator::Mod),
+        BinaryOp::Pow => FloatOperator::Arithmetic(ArithmeticOperator::Pow),
+        BinaryOp::Atan2 => FloatOperator::Arithmetic(ArithmeticOperator::Atan2),
         BinaryOp::Eql => compare(Comparison::Equal),
         BinaryOp::Neq => compare(Comparison::NotEqual),
         BinaryOp::Lss => compare(Comparison::Less),

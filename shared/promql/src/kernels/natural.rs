@@ -3,17 +3,17 @@
 use std::cmp::Ordering;
 
 /// Splits `text` into runs of digits and runs of other characters.
-fn chunks(text: &str) -> Vec<&str> {
+fn split_runs(text: &str) -> Vec<&str> {
     let mut out = Vec::new();
     let mut start = 0;
-    let mut digits = None;
-    for (at, c) in text.char_indices() {
+    let mut in_digits = None;
+    for (offset, c) in text.char_indices() {
         let is_digit = c.is_ascii_digit();
-        if digits.is_some_and(|before| before != is_digit) {
-            out.push(&text[start..at]);
-            start = at;
+        if in_digits.is_some_and(|was_digit| was_digit != is_digit) {
+            out.push(&text[start..offset]);
+            start = offset;
         }
-        digits = Some(is_digit);
+        in_digits = Some(is_digit);
     }
     if start < text.len() {
         out.push(&text[start..]);
@@ -22,16 +22,20 @@ fn chunks(text: &str) -> Vec<&str> {
 }
 
 fn compare_digits(a: &str, b: &str) -> Ordering {
-    let (short_a, short_b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
-    short_a.len().cmp(&short_b.len()).then_with(|| short_a.cmp(short_b)).then_with(|| b.len().cmp(&a.len()))
+    let (trimmed_a, trimmed_b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
+    trimmed_a
+        .len()
+        .cmp(&trimmed_b.len())
+        .then_with(|| trimmed_a.cmp(trimmed_b))
+        .then_with(|| b.len().cmp(&a.len()))
 }
 
 /// Compares two strings in natural order. Only identical strings compare as equal.
 pub(crate) fn compare(a: &str, b: &str) -> Ordering {
-    for (x, y) in chunks(a).iter().zip(chunks(b)) {
-        let numbers =
+    for (x, y) in split_runs(a).iter().zip(split_runs(b)) {
+        let both_numeric =
             x.starts_with(|c: char| c.is_ascii_digit()) && y.starts_with(|c: char| c.is_ascii_digit());
-        let order = if numbers { compare_digits(x, y) } else { (*x).cmp(y) };
+        let order = if both_numeric { compare_digits(x, y) } else { (*x).cmp(y) };
         if order != Ordering::Equal {
             return order;
         }
@@ -45,8 +49,8 @@ mod tests {
 
     #[test]
     fn numbers_sort_by_value() {
-        let mut texts = vec!["node10", "node2", "a", "node", "10", "9", ""];
-        texts.sort_by(|a, b| compare(a, b));
-        assert_eq!(texts, ["", "9", "10", "a", "node", "node2", "node10"]);
+        let mut names = vec!["node10", "node2", "a", "node", "10", "9", ""];
+        names.sort_by(|a, b| compare(a, b));
+        assert_eq!(names, ["", "9", "10", "a", "node", "node2", "node10"]);
     }
 }

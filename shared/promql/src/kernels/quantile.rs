@@ -12,7 +12,7 @@ pub(crate) struct ClassicBucket {
 
 /// Summarizes the corrections that made the bucket counts monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Forced {
+pub(crate) struct MonotonicityFix {
     pub(crate) min_bucket: f64,
     pub(crate) max_bucket: f64,
     pub(crate) max_diff: f64,
@@ -28,18 +28,18 @@ fn sort_buckets(buckets: &mut [ClassicBucket]) -> bool {
 }
 
 /// Merges adjacent buckets that have the same upper bound.
-fn coalesce(buckets: &mut Vec<ClassicBucket>) {
-    buckets.dedup_by(|bucket, kept| {
-        let same = bucket.upper == kept.upper;
+fn coalesce_buckets(buckets: &mut Vec<ClassicBucket>) {
+    buckets.dedup_by(|bucket, previous| {
+        let same = bucket.upper == previous.upper;
         if same {
-            kept.count += bucket.count;
+            previous.count += bucket.count;
         }
         same
     });
 }
 
-fn make_monotonic(buckets: &mut [ClassicBucket]) -> Option<Forced> {
-    let mut forced: Option<Forced> = None;
+fn make_monotonic(buckets: &mut [ClassicBucket]) -> Option<MonotonicityFix> {
+    let mut fix: Option<MonotonicityFix> = None;
     let mut previous = buckets[0].count;
     for bucket in &mut buckets[1..] {
         let count = bucket.count;
@@ -52,26 +52,26 @@ fn make_monotonic(buckets: &mut [ClassicBucket]) -> Option<Forced> {
         }
         if count < previous {
             bucket.count = previous;
-            let so_far = forced.unwrap_or(Forced {
+            let current = fix.unwrap_or(MonotonicityFix {
                 min_bucket: f64::INFINITY,
                 max_bucket: f64::NEG_INFINITY,
                 max_diff: 0.0,
             });
-            forced = Some(Forced {
-                min_bucket: so_far.min_bucket.min(bucket.upper),
-                max_bucket: so_far.max_bucket.max(bucket.upper),
-                max_diff: so_far.max_diff.max(previous - count),
+            fix = Some(MonotonicityFix {
+                min_bucket: current.min_bucket.min(bucket.upper),
+                max_bucket: current.max_bucket.max(bucket.upper),
+                max_diff: current.max_diff.max(previous - count),
             });
             continue;
         }
         previous = count;
     }
-    forced
+    fix
 }
 
 /// Returns the `q`-quantile of a classic histogram, interpolated linearly within a bucket, and any
 /// corrections that were needed to make its counts monotonic.
-pub(crate) fn bucket_quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<Forced>) {
+pub(crate) fn bucket_quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<MonotonicityFix>) {
     if q.is_nan() {
         return (f64::NAN, None);
     }
@@ -84,9 +84,9 @@ pub(crate) fn bucket_quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64,
     if !sort_buckets(buckets) {
         return (f64::NAN, None);
     }
-    coalesce(buckets);
-    let forced = make_monotonic(buckets);
-    (monotonic_quantile(q, buckets), forced)
+    coalesce_buckets(buckets);
+    let fix = make_monotonic(buckets);
+    (monotonic_quantile(q, buckets), fix)
 }
 
 fn monotonic_quantile(q: f64, buckets: &[ClassicBucket]) -> f64 {
@@ -97,24 +97,24 @@ fn monotonic_quantile(q: f64, buckets: &[ClassicBucket]) -> f64 {
     }
     let mut rank = q * observations;
     // The binary search treats a NaN count as below the rank.
-    let at = first_reaching(&buckets[..last], rank);
-    if at == last {
+    let index = find_rank_bucket(&buckets[..last], rank);
+    if index == last {
         return buckets[last - 1].upper;
     }
-    if at == 0 && buckets[0].upper <= 0.0 {
+    if index == 0 && buckets[0].upper <= 0.0 {
         return buckets[0].upper;
     }
     let mut start = 0.0;
-    let mut count = buckets[at].count;
-    if at > 0 {
-        start = buckets[at - 1].upper;
-        count -= buckets[at - 1].count;
-        rank -= buckets[at - 1].count;
+    let mut count = buckets[index].count;
+    if index > 0 {
+        start = buckets[index - 1].upper;
+        count -= buckets[index - 1].count;
+        rank -= buckets[index - 1].count;
     }
-    start + (buckets[at].upper - start) * (rank / count)
+    start + (buckets[index].upper - start) * (rank / count)
 }
 
-fn first_reaching(buckets: &[ClassicBucket], rank: f64) -> usize {
+fn find_rank_bucket(buckets: &[ClassicBucket], rank: f64) -> usize {
     let reaches = |bucket: &ClassicBucket| bucket.count >= rank;
     buckets.partition_point(|bucket| !reaches(bucket))
 }
@@ -124,7 +124,7 @@ pub(crate) fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicB
     if !sort_buckets(buckets) {
         return f64::NAN;
     }
-    coalesce(buckets);
+    coalesce_buckets(buckets);
     let count = buckets[buckets.len() - 1].count;
     if count == 0.0 || lower.is_nan() || upper.is_nan() {
         return f64::NAN;
@@ -132,7 +132,7 @@ pub(crate) fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicB
     if lower >= upper {
         return 0.0;
     }
-    let rank_of = |value: f64| {
+    let rank_at = |value: f64| {
         let mut rank = 0.0;
         let mut lower_bound = if buckets[0].upper <= 0.0 { f64::NEG_INFINITY } else { 0.0 };
         for bucket in buckets.iter() {
@@ -143,15 +143,15 @@ pub(crate) fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicB
                 if lower_bound == f64::NEG_INFINITY {
                     return f64::min(bucket.count, count);
                 }
-                let share = (value - lower_bound) / (bucket.upper - lower_bound);
-                return f64::min(rank + (bucket.count - rank) * share, count);
+                let fraction = (value - lower_bound) / (bucket.upper - lower_bound);
+                return f64::min(rank + (bucket.count - rank) * fraction, count);
             }
             rank = bucket.count;
             lower_bound = bucket.upper;
         }
         count
     };
-    (rank_of(upper) - rank_of(lower)) / count
+    (rank_at(upper) - rank_at(lower)) / count
 }
 
 #[cfg(test)]
@@ -163,22 +163,22 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_lies_within_its_bucket() {
+    fn interpolates_quantile_within_bucket() {
         let mut classic = buckets(&[(f64::INFINITY, 4.0), (1.0, 2.0), (2.0, 4.0)]);
         assert_eq!(bucket_quantile(0.75, &mut classic), (1.5, None));
         assert!(bucket_quantile(0.5, &mut buckets(&[(1.0, 2.0)])).0.is_nan());
     }
 
     #[test]
-    fn falling_counts_are_lifted() {
+    fn fixes_non_monotonic_counts() {
         let mut classic = buckets(&[(1.0, 10.0), (2.0, 8.0), (f64::INFINITY, 20.0)]);
-        let (_, forced) = bucket_quantile(0.9, &mut classic);
-        assert_eq!(forced, Some(Forced { min_bucket: 2.0, max_bucket: 2.0, max_diff: 2.0 }));
+        let (_, fix) = bucket_quantile(0.9, &mut classic);
+        assert_eq!(fix, Some(MonotonicityFix { min_bucket: 2.0, max_bucket: 2.0, max_diff: 2.0 }));
         assert_eq!(classic[1].count, 10.0);
     }
 
     #[test]
-    fn fractions_are_shares_of_the_count() {
+    fn computes_fraction_of_total_count() {
         let classic = [(1.0, 2.0), (2.0, 4.0), (f64::INFINITY, 8.0)];
         assert_eq!(bucket_fraction(1.0, 2.0, &mut buckets(&classic)), 0.25);
         assert_eq!(bucket_fraction(f64::NEG_INFINITY, f64::INFINITY, &mut buckets(&classic)), 1.0);

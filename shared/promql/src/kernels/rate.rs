@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
-use super::{KernelContext, Out, Window, extended};
+use super::{KernelContext, SampleWindow, WindowValue, extended};
 use crate::annotations::HistogramOp;
 use crate::ast::RangeMode;
-use crate::histogram::{self, Combined};
+use crate::histogram::{self, CombineFlags};
 
 /// Returns whether the start timestamps indicate a counter reset between two consecutive samples.
 #[inline]
-pub(crate) fn is_start_reset(previous_start: i64, previous_t: i64, start: i64, t: i64) -> bool {
+pub(crate) fn is_start_time_reset(previous_start: i64, previous_t: i64, start: i64, t: i64) -> bool {
     if start == 0 || start >= t || start < previous_t {
         return false;
     }
@@ -24,38 +24,40 @@ pub(crate) fn is_start_reset(previous_start: i64, previous_t: i64, start: i64, t
     previous_start <= previous_t && previous_start != 0 && previous_start != previous_t
 }
 
-fn overlaps(previous_start: i64, previous_t: i64, start: i64) -> bool {
+fn has_start_time_overlap(previous_start: i64, previous_t: i64, start: i64) -> bool {
     start != 0 && start < previous_t && start != previous_start
 }
 
 /// Returns `start_ms`, or an empty slice if start timestamps are disabled.
 #[inline]
-pub(super) fn starts<'a>(context: &KernelContext<'_>, start_ms: &'a [i64]) -> &'a [i64] {
+pub(super) fn enabled_start_times<'a>(context: &KernelContext<'_>, start_ms: &'a [i64]) -> &'a [i64] {
     if context.start_timestamps { start_ms } else { &[] }
 }
 
 #[inline]
-fn reset_at(starts: &[i64], t_ms: &[i64], at: usize) -> bool {
-    at < starts.len() && is_start_reset(starts[at - 1], t_ms[at - 1], starts[at], t_ms[at])
+fn is_start_time_reset_at(start_times: &[i64], t_ms: &[i64], index: usize) -> bool {
+    index < start_times.len()
+        && is_start_time_reset(start_times[index - 1], t_ms[index - 1], start_times[index], t_ms[index])
 }
 
 #[inline]
-fn note_overlap(context: &mut KernelContext<'_>, starts: &[i64], t_ms: &[i64]) {
-    let found = (1..starts.len()).any(|at| overlaps(starts[at - 1], t_ms[at - 1], starts[at]));
-    if found {
-        context.notes.start_overlap(context.pos, context.name);
+fn annotate_start_time_overlap(context: &mut KernelContext<'_>, start_times: &[i64], t_ms: &[i64]) {
+    let has_overlap = (1..start_times.len())
+        .any(|index| has_start_time_overlap(start_times[index - 1], t_ms[index - 1], start_times[index]));
+    if has_overlap {
+        context.annotations.warn_start_time_overlap(context.pos, context.name);
     }
 }
 
 /// Computes `rate`, `increase` or `delta`.
-pub(crate) fn extrapolated(
+pub(crate) fn extrapolated_rate(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     is_counter: bool,
     is_rate: bool,
-) -> Option<Out> {
+) -> Option<WindowValue> {
     if window.is_mixed() {
-        return context.mixed();
+        return context.reject_mixed_window();
     }
     if context.mode != RangeMode::Default {
         return match window.floats.is_empty() {
@@ -64,63 +66,63 @@ pub(crate) fn extrapolated(
         };
     }
     if window.floats.is_empty() {
-        return extrapolated_histogram(context, window, is_counter, is_rate);
+        return extrapolated_histogram_rate(context, window, is_counter, is_rate);
     }
     let (t_ms, values) = (window.t_ms, window.floats);
-    let starts = starts(context, window.start_ms);
-    let resets = (1..values.len()).filter(|at| is_reset(t_ms, values, starts, *at));
-    extrapolated_floats(context, window, is_counter, is_rate, resets)
+    let start_times = enabled_start_times(context, window.start_ms);
+    let resets = (1..values.len()).filter(|index| is_reset(t_ms, values, start_times, *index));
+    extrapolated_float_rate(context, window, is_counter, is_rate, resets)
 }
 
 /// Returns whether the counter was reset just before the sample at `index`.
 #[inline]
-pub(super) fn is_reset(t_ms: &[i64], values: &[f64], starts: &[i64], at: usize) -> bool {
-    values[at] < values[at - 1] || reset_at(starts, t_ms, at)
+pub(super) fn is_reset(t_ms: &[i64], values: &[f64], start_times: &[i64], index: usize) -> bool {
+    values[index] < values[index - 1] || is_start_time_reset_at(start_times, t_ms, index)
 }
 
 /// Computes `rate`, `increase` or `delta` over floats. `resets` yields the index of the first sample after
 /// each counter reset.
 #[inline]
-pub(super) fn extrapolated_floats(
+pub(super) fn extrapolated_float_rate(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     is_counter: bool,
     is_rate: bool,
     resets: impl Iterator<Item = usize>,
-) -> Option<Out> {
+) -> Option<WindowValue> {
     let (t_ms, values) = (window.t_ms, window.floats);
-    let starts = starts(context, window.start_ms);
+    let start_times = enabled_start_times(context, window.start_ms);
     let mut difference = values[values.len() - 1] - values[0];
     if is_counter {
-        note_overlap(context, starts, t_ms);
-        resets.for_each(|at| difference += values[at - 1]);
+        annotate_start_time_overlap(context, start_times, t_ms);
+        resets.for_each(|index| difference += values[index - 1]);
     }
-    let first_start = starts.first().copied().filter(|_| is_counter);
-    let (span, from_start) = span(context, t_ms, first_start);
-    if from_start {
+    let first_start = start_times.first().copied().filter(|_| is_counter);
+    let (span, started_in_range) = extrapolation_span(context, t_ms, first_start);
+    if started_in_range {
         difference += values[0];
     } else if values.len() < 2 {
         return None;
     }
-    let to_zero = (is_counter && difference > 0.0 && values[0] >= 0.0).then(|| values[0] / difference);
-    Some(Out::Float(difference * span.factor(context.range_seconds(), is_rate, to_zero)))
+    let zero_ratio = (is_counter && difference > 0.0 && values[0] >= 0.0).then(|| values[0] / difference);
+    Some(WindowValue::Float(difference * span.factor(context.range_seconds(), is_rate, zero_ratio)))
 }
 
-fn extrapolated_histogram(
+fn extrapolated_histogram_rate(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
+    window: &SampleWindow<'_>,
     is_counter: bool,
     is_rate: bool,
-) -> Option<Out> {
+) -> Option<WindowValue> {
     let (t_ms, values) = (window.histogram_t_ms, window.histograms);
-    let starts = starts(context, window.histogram_start_ms);
+    let start_times = enabled_start_times(context, window.histogram_start_ms);
     let mut difference = match values.len() {
         1 => None,
-        _ => Some(histogram_difference(context, t_ms, values, starts, is_counter)?),
+        _ => Some(histogram_difference(context, t_ms, values, start_times, is_counter)?),
     };
-    let first_start = starts.first().copied().filter(|_| is_counter);
-    let (span, from_start) = span(context, t_ms, first_start);
-    if from_start {
+    let first_start = start_times.first().copied().filter(|_| is_counter);
+    let (span, started_in_range) = extrapolation_span(context, t_ms, first_start);
+    if started_in_range {
         difference = Some(match difference {
             None => (*values[0]).clone(),
             Some(mut sum) => {
@@ -130,23 +132,23 @@ fn extrapolated_histogram(
         });
     }
     let mut difference = difference?;
-    let to_zero = (is_counter && difference.count > 0.0 && values[0].count >= 0.0)
+    let zero_ratio = (is_counter && difference.count > 0.0 && values[0].count >= 0.0)
         .then(|| values[0].count / difference.count);
-    let factor = span.factor(context.range_seconds(), is_rate, to_zero);
+    let factor = span.factor(context.range_seconds(), is_rate, zero_ratio);
     histogram::scale(&mut difference, factor);
-    Some(Out::Histogram(difference))
+    Some(WindowValue::Histogram(difference))
 }
 
 /// The interval that the samples cover, and how far to extrapolate beyond it, in seconds.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Span {
+pub(super) struct ExtrapolationSpan {
     pub(super) sampled_s: f64,
     /// The extrapolation before the first sample. `to_end_s` is the extrapolation after the last sample.
     pub(super) to_start_s: f64,
     pub(super) to_end_s: f64,
 }
 
-impl Span {
+impl ExtrapolationSpan {
     /// Computes the span for the samples at `t_ms` in the range `(start_ms, end_ms]`. If a boundary is within
     /// 1.1 average sample intervals, the series is extrapolated up to it. Otherwise it is extrapolated by
     /// half an interval.
@@ -156,25 +158,25 @@ impl Span {
         let seconds = |ms: i64| ms as f64 / 1000.0;
         let sampled_s = seconds(last - first);
         let average_s = if t_ms.len() > 1 { sampled_s / (t_ms.len() - 1) as f64 } else { 0.0 };
-        let reach = |border_s: f64| if border_s >= average_s * 1.1 { average_s / 2.0 } else { border_s };
+        let extrapolate_by = |gap_s: f64| if gap_s >= average_s * 1.1 { average_s / 2.0 } else { gap_s };
         Self {
             sampled_s,
-            to_start_s: reach(seconds(first - start_ms)),
-            to_end_s: reach(seconds(end_ms - last)),
+            to_start_s: extrapolate_by(seconds(first - start_ms)),
+            to_end_s: extrapolate_by(seconds(end_ms - last)),
         }
     }
 
     /// Adjusts the span for a counter that started from zero at `counter_start_ms`, within the range.
-    fn counted_from(self, counted_ms: i64, t_ms: &[i64]) -> Self {
-        Self { sampled_s: (t_ms[t_ms.len() - 1] - counted_ms) as f64 / 1000.0, to_start_s: 0.0, ..self }
+    fn with_counter_start(self, counter_start_ms: i64, t_ms: &[i64]) -> Self {
+        Self { sampled_s: (t_ms[t_ms.len() - 1] - counter_start_ms) as f64 / 1000.0, to_start_s: 0.0, ..self }
     }
 
     /// Returns the factor to multiply the difference by. For a counter, `zero_ratio` is its first value
     /// divided by the difference, which limits the extrapolation so that the counter never goes below zero.
     #[inline(always)]
-    pub(super) fn factor(&self, range_s: f64, is_rate: bool, to_zero: Option<f64>) -> f64 {
-        let zero_s = to_zero.map_or(self.to_start_s, |share| self.sampled_s * share);
-        let to_start_s = if zero_s < self.to_start_s { zero_s } else { self.to_start_s };
+    pub(super) fn factor(&self, range_s: f64, is_rate: bool, zero_ratio: Option<f64>) -> f64 {
+        let to_zero_s = zero_ratio.map_or(self.to_start_s, |ratio| self.sampled_s * ratio);
+        let to_start_s = if to_zero_s < self.to_start_s { to_zero_s } else { self.to_start_s };
         let mut factor = 1.0;
         if self.sampled_s != 0.0 {
             factor = (self.sampled_s + to_start_s + self.to_end_s) / self.sampled_s;
@@ -184,11 +186,15 @@ impl Span {
 }
 
 /// Returns the span of a window's samples, and whether the counter started within the range.
-fn span(context: &KernelContext<'_>, t_ms: &[i64], first_start: Option<i64>) -> (Span, bool) {
-    let span = Span::new(t_ms, context.start_ms, context.end_ms);
+fn extrapolation_span(
+    context: &KernelContext<'_>,
+    t_ms: &[i64],
+    first_start: Option<i64>,
+) -> (ExtrapolationSpan, bool) {
+    let span = ExtrapolationSpan::new(t_ms, context.start_ms, context.end_ms);
     match first_start {
         Some(start) if start != 0 && start > context.start_ms && start < t_ms[0] => {
-            (span.counted_from(start, t_ms), true)
+            (span.with_counter_start(start, t_ms), true)
         }
         _ => (span, false),
     }
@@ -200,8 +206,8 @@ pub(crate) fn add(
     sum: &mut FloatHistogram,
     other: &FloatHistogram,
 ) -> Option<()> {
-    let combined = histogram::add(sum, other);
-    note_combination(context, combined, HistogramOp::Add)
+    let result = histogram::add(sum, other);
+    annotate_combine_result(context, result, HistogramOp::Add)
 }
 
 /// Like [`add`], but subtracts `other` from `difference`.
@@ -210,24 +216,24 @@ pub(crate) fn subtract(
     difference: &mut FloatHistogram,
     other: &FloatHistogram,
 ) -> Option<()> {
-    let combined = histogram::subtract(difference, other);
-    note_combination(context, combined, HistogramOp::Sub)
+    let result = histogram::subtract(difference, other);
+    annotate_combine_result(context, result, HistogramOp::Sub)
 }
 
-fn note_combination(
+fn annotate_combine_result(
     context: &mut KernelContext<'_>,
-    combined: Result<Combined, histogram::Incompatible>,
+    result: Result<CombineFlags, histogram::IncompatibleSchemas>,
     op: HistogramOp,
 ) -> Option<()> {
-    match combined {
-        Ok(combined) => {
-            if combined.bounds_reconciled {
-                context.notes.mismatched_custom_buckets(context.pos, op);
+    match result {
+        Ok(flags) => {
+            if flags.bounds_reconciled {
+                context.annotations.info_mismatched_custom_buckets(context.pos, op);
             }
             Some(())
         }
-        Err(histogram::Incompatible) => {
-            context.notes.mixed_schemas(context.pos, context.name);
+        Err(histogram::IncompatibleSchemas) => {
+            context.annotations.warn_mixed_schemas(context.pos, context.name);
             None
         }
     }
@@ -238,27 +244,29 @@ fn histogram_difference(
     context: &mut KernelContext<'_>,
     t_ms: &[i64],
     values: &[Arc<FloatHistogram>],
-    starts: &[i64],
+    start_times: &[i64],
     is_counter: bool,
 ) -> Option<FloatHistogram> {
     let (first, last) = (&values[0], &values[values.len() - 1]);
     let is_gauge = |histogram: &FloatHistogram| histogram.counter_reset_hint == CounterResetHint::Gauge;
     if is_counter && values.iter().any(|histogram| is_gauge(histogram)) {
-        context.notes.not_a_counter(context.pos, context.name);
+        context.annotations.warn_not_a_counter(context.pos, context.name);
     }
     let mut previous = Arc::clone(first);
     // If a reset follows the first sample, that sample is ignored entirely, including its bucket layout.
-    if is_counter && (reset_at(starts, t_ms, 1) || histogram::detect_reset(&values[1], first)) {
+    if is_counter
+        && (is_start_time_reset_at(start_times, t_ms, 1) || histogram::detect_reset(&values[1], first))
+    {
         previous = Arc::new(FloatHistogram {
             schema: values[1].schema,
             custom_values: values[1].custom_values.clone(),
             ..FloatHistogram::default()
         });
     }
-    let custom = previous.uses_custom_buckets();
+    let is_custom = previous.uses_custom_buckets();
     let inner = if is_counter { &values[1..values.len() - 1] } else { &[] };
-    if last.uses_custom_buckets() != custom || inner.iter().any(|h| h.uses_custom_buckets() != custom) {
-        context.notes.mixed_schemas(context.pos, context.name);
+    if last.uses_custom_buckets() != is_custom || inner.iter().any(|h| h.uses_custom_buckets() != is_custom) {
+        context.annotations.warn_mixed_schemas(context.pos, context.name);
         return None;
     }
     let schema =
@@ -266,15 +274,15 @@ fn histogram_difference(
     let mut difference = histogram::to_schema(last, schema);
     subtract(context, &mut difference, &previous)?;
     if is_counter {
-        note_overlap(context, starts, t_ms);
-        for (at, value) in values.iter().enumerate().skip(1) {
-            if reset_at(starts, t_ms, at) || histogram::detect_reset(value, &previous) {
+        annotate_start_time_overlap(context, start_times, t_ms);
+        for (index, value) in values.iter().enumerate().skip(1) {
+            if is_start_time_reset_at(start_times, t_ms, index) || histogram::detect_reset(value, &previous) {
                 add(context, &mut difference, &previous)?;
             }
             previous = Arc::clone(value);
         }
     } else if !is_gauge(first) || !is_gauge(last) {
-        context.notes.not_a_gauge(context.pos, context.name);
+        context.annotations.warn_not_a_gauge(context.pos, context.name);
     }
     difference.counter_reset_hint = CounterResetHint::Gauge;
     histogram::compact(&mut difference);
@@ -283,26 +291,31 @@ fn histogram_difference(
 
 /// One of the last two samples of a window.
 #[derive(Clone)]
-struct Point {
+struct InstantSample {
     t_ms: i64,
     start_ms: i64,
     float: f64,
     histogram: Option<Arc<FloatHistogram>>,
 }
 
-fn last_two(context: &KernelContext<'_>, window: &Window<'_>) -> Option<[Point; 2]> {
-    let mut points: Vec<Point> = Vec::with_capacity(4);
-    let starts_of = |starts: &[i64], at: usize| {
-        if context.start_timestamps { starts.get(at).copied().unwrap_or(0) } else { 0 }
+fn last_two_samples(context: &KernelContext<'_>, window: &SampleWindow<'_>) -> Option<[InstantSample; 2]> {
+    let mut points: Vec<InstantSample> = Vec::with_capacity(4);
+    let start_time_at = |start_times: &[i64], index: usize| {
+        if context.start_timestamps { start_times.get(index).copied().unwrap_or(0) } else { 0 }
     };
-    for at in window.floats.len().saturating_sub(2)..window.floats.len() {
-        let start_ms = starts_of(window.start_ms, at);
-        points.push(Point { t_ms: window.t_ms[at], start_ms, float: window.floats[at], histogram: None });
+    for index in window.floats.len().saturating_sub(2)..window.floats.len() {
+        let start_ms = start_time_at(window.start_ms, index);
+        points.push(InstantSample {
+            t_ms: window.t_ms[index],
+            start_ms,
+            float: window.floats[index],
+            histogram: None,
+        });
     }
-    for at in window.histograms.len().saturating_sub(2)..window.histograms.len() {
-        let start_ms = starts_of(window.histogram_start_ms, at);
-        let histogram = Some(Arc::clone(&window.histograms[at]));
-        points.push(Point { t_ms: window.histogram_t_ms[at], start_ms, float: 0.0, histogram });
+    for index in window.histograms.len().saturating_sub(2)..window.histograms.len() {
+        let start_ms = start_time_at(window.histogram_start_ms, index);
+        let histogram = Some(Arc::clone(&window.histograms[index]));
+        points.push(InstantSample { t_ms: window.histogram_t_ms[index], start_ms, float: 0.0, histogram });
     }
     points.sort_by_key(|point| point.t_ms);
     let last = points.pop()?;
@@ -310,58 +323,62 @@ fn last_two(context: &KernelContext<'_>, window: &Window<'_>) -> Option<[Point; 
 }
 
 /// Computes `irate` or `idelta`.
-pub(crate) fn instant(context: &mut KernelContext<'_>, window: &Window<'_>, is_rate: bool) -> Option<Out> {
-    let [before, last] = last_two(context, window)?;
-    let distance_ms = last.t_ms - before.t_ms;
-    if distance_ms == 0 {
+pub(crate) fn instant_rate(
+    context: &mut KernelContext<'_>,
+    window: &SampleWindow<'_>,
+    is_rate: bool,
+) -> Option<WindowValue> {
+    let [previous, last] = last_two_samples(context, window)?;
+    let interval_ms = last.t_ms - previous.t_ms;
+    if interval_ms == 0 {
         return None;
     }
-    let seconds = distance_ms as f64 / 1000.0;
-    let start_reset = is_start_reset(before.start_ms, before.t_ms, last.start_ms, last.t_ms);
-    match (before.histogram, last.histogram) {
+    let seconds = interval_ms as f64 / 1000.0;
+    let start_reset = is_start_time_reset(previous.start_ms, previous.t_ms, last.start_ms, last.t_ms);
+    match (previous.histogram, last.histogram) {
         (None, None) => {
-            let reset = is_rate && (last.float < before.float || start_reset);
-            let difference = if reset { last.float } else { last.float - before.float };
-            Some(Out::Float(if is_rate { difference / seconds } else { difference }))
+            let reset = is_rate && (last.float < previous.float || start_reset);
+            let difference = if reset { last.float } else { last.float - previous.float };
+            Some(WindowValue::Float(if is_rate { difference / seconds } else { difference }))
         }
-        (Some(before), Some(last)) => {
+        (Some(previous), Some(last)) => {
             // Annotations from these two functions point at the entire argument list.
             let pos = context.pos;
             context.pos = context.args_pos;
-            let out = instant_histogram(context, &before, &last, is_rate, start_reset, seconds);
+            let out = instant_histogram_rate(context, &previous, &last, is_rate, start_reset, seconds);
             context.pos = pos;
             out
         }
         _ => {
-            context.notes.mixed_floats_histograms(context.args_pos, context.name);
+            context.annotations.warn_mixed_types(context.args_pos, context.name);
             None
         }
     }
 }
 
-fn instant_histogram(
+fn instant_histogram_rate(
     context: &mut KernelContext<'_>,
-    before: &FloatHistogram,
+    previous: &FloatHistogram,
     last: &FloatHistogram,
     is_rate: bool,
     start_reset: bool,
     seconds: f64,
-) -> Option<Out> {
-    let gauges = [before, last].map(|histogram| histogram.counter_reset_hint == CounterResetHint::Gauge);
+) -> Option<WindowValue> {
+    let gauges = [previous, last].map(|histogram| histogram.counter_reset_hint == CounterResetHint::Gauge);
     if is_rate && gauges.contains(&true) {
-        context.notes.not_a_counter(context.pos, context.name);
+        context.annotations.warn_not_a_counter(context.pos, context.name);
     }
     if !is_rate && gauges.contains(&false) {
-        context.notes.not_a_gauge(context.pos, context.name);
+        context.annotations.warn_not_a_gauge(context.pos, context.name);
     }
     let mut difference = last.clone();
-    if !is_rate || !(start_reset || histogram::detect_reset(last, before)) {
-        subtract(context, &mut difference, before)?;
+    if !is_rate || !(start_reset || histogram::detect_reset(last, previous)) {
+        subtract(context, &mut difference, previous)?;
     }
     difference.counter_reset_hint = CounterResetHint::Gauge;
     histogram::compact(&mut difference);
     if is_rate {
         histogram::divide(&mut difference, seconds);
     }
-    Some(Out::Histogram(difference))
+    Some(WindowValue::Histogram(difference))
 }

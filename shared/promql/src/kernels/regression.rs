@@ -1,6 +1,6 @@
 //! Kernels for `deriv`, `predict_linear` and `double_exponential_smoothing`.
 
-use super::{KernelContext, Out, Window};
+use super::{KernelContext, SampleWindow, WindowValue};
 use crate::error::EvalError;
 use crate::summation::KahanSum;
 
@@ -29,40 +29,43 @@ fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f
 }
 
 /// Returns whether the window has at least two floats. Adds an annotation if histograms are ignored.
-fn enough(context: &mut KernelContext<'_>, window: &Window<'_>) -> bool {
+fn check_has_two_floats(context: &mut KernelContext<'_>, window: &SampleWindow<'_>) -> bool {
     if window.is_mixed() {
-        context.notes.histograms_ignored_in_range(context.first_arg_pos, context.name);
+        context.annotations.info_histograms_ignored_in_range(context.first_arg_pos, context.name);
     }
     window.floats.len() >= 2
 }
 
-pub(crate) fn deriv(context: &mut KernelContext<'_>, window: &Window<'_>) -> Option<Out> {
-    if !enough(context, window) {
+pub(crate) fn deriv(context: &mut KernelContext<'_>, window: &SampleWindow<'_>) -> Option<WindowValue> {
+    if !check_has_two_floats(context, window) {
         return None;
     }
-    Some(Out::Float(linear_regression(window.t_ms, window.floats, window.t_ms[0]).0))
+    Some(WindowValue::Float(linear_regression(window.t_ms, window.floats, window.t_ms[0]).0))
 }
 
-pub(crate) fn predict_linear(context: &mut KernelContext<'_>, window: &Window<'_>) -> Option<Out> {
-    if !enough(context, window) {
+pub(crate) fn predict_linear(
+    context: &mut KernelContext<'_>,
+    window: &SampleWindow<'_>,
+) -> Option<WindowValue> {
+    if !check_has_two_floats(context, window) {
         return None;
     }
     let (slope, intercept) = linear_regression(window.t_ms, window.floats, context.eval_ms);
-    Some(Out::Float(slope * context.params[0] + intercept))
+    Some(WindowValue::Float(slope * context.params[0] + intercept))
 }
 
 pub(crate) fn double_exponential_smoothing(
     context: &mut KernelContext<'_>,
-    window: &Window<'_>,
-) -> Result<Option<Out>, EvalError> {
+    window: &SampleWindow<'_>,
+) -> Result<Option<WindowValue>, EvalError> {
     let [smoothing, trend] = context.params;
-    for (word, short, factor) in [("smoothing", "sf", smoothing), ("trend", "tf", trend)] {
+    for (name, abbreviation, factor) in [("smoothing", "sf", smoothing), ("trend", "tf", trend)] {
         if factor <= 0.0 || factor >= 1.0 {
-            let text = format!("invalid {word} factor. Expected: 0 < {short} < 1, got: {factor:.6}");
+            let text = format!("invalid {name} factor. Expected: 0 < {abbreviation} < 1, got: {factor:.6}");
             return Err(EvalError::Execution(text));
         }
     }
-    if !enough(context, window) {
+    if !check_has_two_floats(context, window) {
         return Ok(None);
     }
     let values = window.floats;
@@ -75,7 +78,7 @@ pub(crate) fn double_exponential_smoothing(
         let next = smoothing * value + (1.0 - smoothing) * (current + slope);
         (previous, current) = (current, next);
     }
-    Ok(Some(Out::Float(current)))
+    Ok(Some(WindowValue::Float(current)))
 }
 
 #[cfg(test)]
@@ -83,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_found() {
+    fn fits_straight_line() {
         let (slope, intercept) = linear_regression(&[0, 1000, 2000], &[1.0, 3.0, 5.0], 1000);
         assert_eq!((slope, intercept), (2.0, 3.0));
         assert_eq!(linear_regression(&[0, 1], &[4.0, 4.0], 0), (0.0, 4.0));

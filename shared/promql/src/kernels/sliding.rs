@@ -4,17 +4,17 @@
 
 use std::collections::VecDeque;
 
-use super::rate::{extrapolated_floats, is_reset, starts};
-use super::{KernelContext, Out, Window};
+use super::rate::{enabled_start_times, extrapolated_float_rate, is_reset};
+use super::{KernelContext, SampleWindow, WindowValue};
 use crate::ast::RangeMode;
 use crate::functions::Function;
 
 /// The state of one pass over the floats of a series. Windows only move forward.
-pub(crate) enum Sliding {
+pub(crate) enum SlidingState {
     /// The counter resets, for `rate` and `increase`.
     Resets {
         /// The index of the first sample after each reset, in ascending order.
-        places: Vec<u32>,
+        indexes: Vec<u32>,
         /// `indexes[from..to]` are the resets in the current window.
         from: usize,
         to: usize,
@@ -29,20 +29,20 @@ pub(crate) enum Sliding {
     },
 }
 
-impl Sliding {
+impl SlidingState {
     /// Creates the state for the function in `context`. `series` holds all samples of the series. Returns
     /// `None` if no incremental kernel applies.
-    pub(crate) fn new(context: &KernelContext<'_>, series: &Window<'_>) -> Option<Self> {
+    pub(crate) fn new(context: &KernelContext<'_>, series: &SampleWindow<'_>) -> Option<Self> {
         if context.mode != RangeMode::Default || !series.histograms.is_empty() {
             return None;
         }
         match context.function {
             Function::Rate | Function::Increase => {
-                let starts = starts(context, series.start_ms);
-                let places =
-                    (1..series.floats.len()).filter(|at| is_reset(series.t_ms, series.floats, starts, *at));
-                let places = places.map(|at| at as u32).collect();
-                Some(Self::Resets { places, from: 0, to: 0, is_rate: context.function == Function::Rate })
+                let start_times = enabled_start_times(context, series.start_ms);
+                let indexes = (1..series.floats.len())
+                    .filter(|index| is_reset(series.t_ms, series.floats, start_times, *index));
+                let indexes = indexes.map(|index| index as u32).collect();
+                Some(Self::Resets { indexes, from: 0, to: 0, is_rate: context.function == Function::Rate })
             }
             Function::MinOverTime | Function::MaxOverTime => {
                 let is_max = context.function == Function::MaxOverTime;
@@ -55,29 +55,29 @@ impl Sliding {
     /// Advances to a non-empty window that starts at index `window_start` of `floats`, and returns its
     /// result.
     #[inline]
-    pub(crate) fn value(
+    pub(crate) fn advance(
         &mut self,
         context: &mut KernelContext<'_>,
-        window: &Window<'_>,
-        begin: usize,
+        window: &SampleWindow<'_>,
+        window_start: usize,
         floats: &[f64],
-    ) -> Option<Out> {
-        let end = begin + window.floats.len();
+    ) -> Option<WindowValue> {
+        let end = window_start + window.floats.len();
         match self {
-            Self::Resets { places, from, to, is_rate } => {
-                while places.get(*to).is_some_and(|at| (*at as usize) < end) {
+            Self::Resets { indexes, from, to, is_rate } => {
+                while indexes.get(*to).is_some_and(|index| (*index as usize) < end) {
                     *to += 1;
                 }
                 // A reset applies only if the samples on both sides of it are in the window.
-                while *from < *to && places[*from] as usize <= begin {
+                while *from < *to && indexes[*from] as usize <= window_start {
                     *from += 1;
                 }
-                let within = places[*from..*to].iter().map(|at| *at as usize - begin);
-                extrapolated_floats(context, window, true, *is_rate, within)
+                let window_resets = indexes[*from..*to].iter().map(|index| *index as usize - window_start);
+                extrapolated_float_rate(context, window, true, *is_rate, window_resets)
             }
             Self::Extreme { queue, next, is_max } => {
-                for at in (*next).max(begin)..end {
-                    let value = floats[at];
+                for index in (*next).max(window_start)..end {
+                    let value = floats[index];
                     if value.is_nan() {
                         continue;
                     }
@@ -86,14 +86,14 @@ impl Sliding {
                     while queue.back().is_some_and(|old| beats(floats[*old as usize])) {
                         queue.pop_back();
                     }
-                    queue.push_back(at as u32);
+                    queue.push_back(index as u32);
                 }
                 *next = (*next).max(end);
-                while queue.front().is_some_and(|at| (*at as usize) < begin) {
+                while queue.front().is_some_and(|index| (*index as usize) < window_start) {
                     queue.pop_front();
                 }
-                let best = queue.front().map_or(end - 1, |at| *at as usize);
-                Some(Out::Float(floats[best]))
+                let best = queue.front().map_or(end - 1, |index| *index as usize);
+                Some(WindowValue::Float(floats[best]))
             }
         }
     }

@@ -1,34 +1,34 @@
 //! Lexes string, number and duration literals, and validates escape sequences.
 
-use super::{Kind, Lexer, Step, is_alphanumeric};
+use super::{LexResult, Lexer, TokenKind, is_alphanumeric};
 use crate::format::text::quote;
 
 impl Lexer<'_> {
-    pub(super) fn raw_string(&mut self) -> Step {
+    pub(super) fn lex_raw_string(&mut self) -> LexResult {
         match self.input[self.pos..].find('`') {
             Some(len) => {
                 self.pos += len + 1;
-                self.emit(Kind::String);
+                self.emit(TokenKind::String);
                 Ok(())
             }
             None => Err("unterminated raw string".into()),
         }
     }
 
-    pub(super) fn string(&mut self, quote: char) -> Step {
+    pub(super) fn lex_string(&mut self, quote: char) -> LexResult {
         loop {
             match self.next() {
                 None | Some('\n') => return Err("unterminated quoted string".into()),
-                Some('\\') => self.escape(quote)?,
+                Some('\\') => self.scan_escape(quote)?,
                 Some(c) if c == quote => break,
                 Some(_) => {}
             }
         }
-        self.emit(Kind::String);
+        self.emit(TokenKind::String);
         Ok(())
     }
 
-    fn escape(&mut self, quote: char) -> Step {
+    fn scan_escape(&mut self, quote: char) -> LexResult {
         let unterminated = || "escape sequence not terminated".to_owned();
         let first = self.next().ok_or_else(unterminated)?;
         let (digits, base, max, mut next) = match first {
@@ -38,16 +38,16 @@ impl Lexer<'_> {
             'x' => (2, 16, 255, self.next()),
             'u' => (4, 16, 0x10_ffff, self.next()),
             'U' => (8, 16, 0x10_ffff, self.next()),
-            c => return Err(format!("unknown escape sequence {}", unicode(c))),
+            c => return Err(format!("unknown escape sequence {}", format_code_point(c))),
         };
         let mut value = 0u64;
-        for left in (0..digits).rev() {
+        for remaining in (0..digits).rev() {
             let c = next.ok_or_else(unterminated)?;
             let digit = c
                 .to_digit(base)
-                .ok_or_else(|| format!("illegal character {} in escape sequence", unicode(c)))?;
+                .ok_or_else(|| format!("illegal character {} in escape sequence", format_code_point(c)))?;
             value = value * u64::from(base) + u64::from(digit);
-            if left > 0 {
+            if remaining > 0 {
                 next = self.next();
             }
         }
@@ -57,14 +57,14 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    pub(super) fn number_or_duration(&mut self) -> Step {
+    pub(super) fn lex_number_or_duration(&mut self) -> LexResult {
         self.pos = self.start;
         if self.scan_number() {
-            self.emit(Kind::Number);
+            self.emit(TokenKind::Number);
             return Ok(());
         }
         if self.accept_rest_of_duration() {
-            self.emit(Kind::Duration);
+            self.emit(TokenKind::Duration);
             return Ok(());
         }
         Err(format!("bad number or duration syntax: {}", quote(&self.input[self.start..self.pos])))
@@ -81,19 +81,21 @@ impl Lexer<'_> {
         let hex = digits.len() > 10;
         self.accept(".");
         self.accept(digits);
-        let (mut dot, mut exponent) = (false, false);
+        let (mut seen_dot, mut seen_exponent) = (false, false);
         while self.peek_is(|c| digits.contains(c) || "._eE".contains(c)) {
-            if (dot && self.peek_is(|c| c == '.')) || (exponent && self.peek_is(|c| c == 'e' || c == 'E')) {
+            if (seen_dot && self.peek_is(|c| c == '.'))
+                || (seen_exponent && self.peek_is(|c| c == 'e' || c == 'E'))
+            {
                 self.pos += 1;
                 return false;
             }
             if self.accept(".") {
-                dot = true;
+                seen_dot = true;
                 if self.accept("_.") || hex {
                     return false;
                 }
             } else if !hex && self.accept("eE") {
-                exponent = true;
+                seen_exponent = true;
                 self.accept("+-");
                 if self.accept("._eE") || self.peek().is_none() {
                     return false;
@@ -129,6 +131,6 @@ impl Lexer<'_> {
     }
 }
 
-fn unicode(c: char) -> String {
+fn format_code_point(c: char) -> String {
     format!("U+{:04X} '{c}'", c as u32)
 }

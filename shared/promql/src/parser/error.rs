@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::ast::{BinaryOp, Pos};
 use crate::format::text::quote;
-use crate::lexer::{Keyword, Kind};
+use crate::lexer::{Keyword, TokenKind};
 
 /// An invalid query. Displayed as `line:column: parse error: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,15 +23,15 @@ pub struct ParseError {
 
 impl ParseError {
     pub(crate) fn new(input: &str, pos: Pos, message: String) -> Self {
-        let before = input.as_bytes().get(..pos.start as usize).unwrap_or(input.as_bytes());
-        let line = before.iter().filter(|b| **b == b'\n').count() + 1;
-        let column = before.iter().rev().take_while(|b| **b != b'\n').count() + 1;
-        let place = (!input.is_empty()).then_some((line as u32, column as u32));
-        Self { pos, message, place, in_evaluation: false }
+        let prefix = input.as_bytes().get(..pos.start as usize).unwrap_or(input.as_bytes());
+        let line = prefix.iter().filter(|b| **b == b'\n').count() + 1;
+        let column = prefix.iter().rev().take_while(|b| **b != b'\n').count() + 1;
+        let line_and_column = (!input.is_empty()).then_some((line as u32, column as u32));
+        Self { pos, message, place: line_and_column, in_evaluation: false }
     }
 
     /// Marks the error as one that Prometheus reports during evaluation.
-    pub(crate) fn of_evaluation(self) -> Self {
+    pub(crate) fn into_evaluation_error(self) -> Self {
         Self { in_evaluation: true, ..self }
     }
 }
@@ -49,23 +49,25 @@ impl fmt::Display for ParseError {
 impl std::error::Error for ParseError {}
 
 /// Describes a token for an error message.
-pub(super) fn describe(kind: Kind, text: &str) -> String {
+pub(super) fn describe_token(kind: TokenKind, text: &str) -> String {
     match kind {
-        Kind::Eof => "end of input".to_owned(),
-        Kind::Error => "error".to_owned(),
-        Kind::Identifier => format!("identifier {}", quote(text)),
-        Kind::MetricIdentifier => format!("metric identifier {}", quote(text)),
-        Kind::String => format!("string {}", shortened(text)),
-        Kind::Number => format!("number {}", shortened(text)),
-        Kind::Duration => format!("duration {}", shortened(text)),
-        Kind::Keyword(_) => format!("<{text}>"),
-        Kind::Op(_) | Kind::At | Kind::EqlRegex | Kind::NeqRegex => format!("<op:{text}>"),
-        Kind::Aggregate(_) => format!("<aggr:{text}>"),
-        _ => shortened(text),
+        TokenKind::Eof => "end of input".to_owned(),
+        TokenKind::Error => "error".to_owned(),
+        TokenKind::Identifier => format!("identifier {}", quote(text)),
+        TokenKind::MetricIdentifier => format!("metric identifier {}", quote(text)),
+        TokenKind::String => format!("string {}", quote_truncated(text)),
+        TokenKind::Number => format!("number {}", quote_truncated(text)),
+        TokenKind::Duration => format!("duration {}", quote_truncated(text)),
+        TokenKind::Keyword(_) => format!("<{text}>"),
+        TokenKind::Op(_) | TokenKind::At | TokenKind::EqlRegex | TokenKind::NeqRegex => {
+            format!("<op:{text}>")
+        }
+        TokenKind::Aggregate(_) => format!("<aggr:{text}>"),
+        _ => quote_truncated(text),
     }
 }
 
-fn shortened(text: &str) -> String {
+fn quote_truncated(text: &str) -> String {
     if text.len() > 10 {
         let start: String = text.chars().take(10).collect();
         format!("{}...", quote(&start))
@@ -75,18 +77,18 @@ fn shortened(text: &str) -> String {
 }
 
 /// Returns whether a token is valid as a metric name.
-pub(super) fn is_metric_name(kind: Kind) -> bool {
+pub(super) fn is_metric_name(kind: TokenKind) -> bool {
     use crate::lexer::Keyword as K;
     match kind {
-        Kind::Identifier
-        | Kind::MetricIdentifier
-        | Kind::Start
-        | Kind::End
-        | Kind::Step
-        | Kind::Range
-        | Kind::Aggregate(_) => true,
-        Kind::Op(op) => op.is_set(),
-        Kind::Keyword(keyword) => {
+        TokenKind::Identifier
+        | TokenKind::MetricIdentifier
+        | TokenKind::Start
+        | TokenKind::End
+        | TokenKind::Step
+        | TokenKind::Range
+        | TokenKind::Aggregate(_) => true,
+        TokenKind::Op(op) => op.is_set(),
+        TokenKind::Keyword(keyword) => {
             matches!(keyword, K::By | K::Without | K::Offset | K::Anchored | K::Smoothed)
         }
         _ => false,
@@ -95,7 +97,7 @@ pub(super) fn is_metric_name(kind: Kind) -> bool {
 
 /// Returns whether a token is valid as a name in a label list. As in Prometheus, that includes every keyword
 /// except `without`.
-pub(super) fn is_label_name(kind: Kind) -> bool {
-    let is_word = matches!(kind, Kind::Keyword(_) | Kind::Op(BinaryOp::Atan2));
-    (is_metric_name(kind) || is_word) && kind != Kind::Keyword(Keyword::Without)
+pub(super) fn is_label_name(kind: TokenKind) -> bool {
+    let is_word = matches!(kind, TokenKind::Keyword(_) | TokenKind::Op(BinaryOp::Atan2));
+    (is_metric_name(kind) || is_word) && kind != TokenKind::Keyword(Keyword::Without)
 }

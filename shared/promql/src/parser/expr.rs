@@ -1,45 +1,46 @@
 //! Parses expressions: binary and unary operators, calls, aggregations, ranges and subqueries.
 
-use super::{Parsed, Parser, error, merge};
+use super::{ParseResult, Parser, error, join_positions};
 use crate::ast::{
     Aggregate, AggregateOp, Binary, BinaryOp, Call, Expr, ExprKind, Grouping, MatrixSelector, Pos, Subquery,
     UnaryOp,
 };
 use crate::functions::Function;
-use crate::lexer::{Keyword, Kind, Token};
+use crate::lexer::{Keyword, Token, TokenKind};
 
 /// Minimum precedence within the operand of a unary operator: `-a ^ b` is `-(a ^ b)`, and `-a * b` is
 /// `(-a) * b`.
-const SIGN_OPERAND: u8 = 6;
+const UNARY_OPERAND_PRECEDENCE: u8 = 6;
 
 impl Parser<'_> {
-    pub(super) fn expr(&mut self) -> Parsed<Expr> {
-        self.binary(1)
+    pub(super) fn parse_expr(&mut self) -> ParseResult<Expr> {
+        self.parse_binary(1)
     }
 
     /// Parses an expression whose binary operators have at least `min_precedence`.
-    fn binary(&mut self, min: u8) -> Parsed<Expr> {
+    fn parse_binary(&mut self, min_precedence: u8) -> ParseResult<Expr> {
         self.nested(|p| {
-            let mut lhs = p.unary()?;
-            while let Kind::Op(op) = p.peek() {
+            let mut lhs = p.parse_unary()?;
+            while let TokenKind::Op(op) = p.peek() {
                 let precedence = op.precedence();
-                if precedence < min {
+                if precedence < min_precedence {
                     break;
                 }
-                lhs = p.operator(lhs, op)?;
+                lhs = p.parse_operator_and_rhs(lhs, op)?;
             }
             Ok(lhs)
         })
     }
 
-    fn operator(&mut self, lhs: Expr, op: BinaryOp) -> Parsed<Expr> {
+    fn parse_operator_and_rhs(&mut self, lhs: Expr, op: BinaryOp) -> ParseResult<Expr> {
         let left_height = self.height;
         self.bump();
-        let (return_bool, matching) = self.binary_modifiers()?;
+        let (return_bool, matching) = self.parse_binary_modifiers()?;
         // `^` is the only right-associative operator.
-        let rhs = self.binary(if op == BinaryOp::Pow { op.precedence() } else { op.precedence() + 1 })?;
-        let pos = merge(lhs.pos, rhs.pos);
-        self.grow(left_height.max(self.height), pos)?;
+        let rhs =
+            self.parse_binary(if op == BinaryOp::Pow { op.precedence() } else { op.precedence() + 1 })?;
+        let pos = join_positions(lhs.pos, rhs.pos);
+        self.record_height(left_height.max(self.height), pos)?;
         if !self.options.binop_fill && (matching.fill_left.is_some() || matching.fill_right.is_some()) {
             return Err(self.error(pos, "binop fill modifiers are experimental and not enabled"));
         }
@@ -47,15 +48,15 @@ impl Parser<'_> {
         Ok(Expr { pos, kind })
     }
 
-    fn unary(&mut self) -> Parsed<Expr> {
+    fn parse_unary(&mut self) -> ParseResult<Expr> {
         let op = match self.peek() {
-            Kind::Op(BinaryOp::Add) => UnaryOp::Plus,
-            Kind::Op(BinaryOp::Sub) => UnaryOp::Minus,
-            _ => return self.postfix(),
+            TokenKind::Op(BinaryOp::Add) => UnaryOp::Plus,
+            TokenKind::Op(BinaryOp::Sub) => UnaryOp::Minus,
+            _ => return self.parse_postfix(),
         };
         let sign = self.bump();
-        let mut operand = self.binary(SIGN_OPERAND)?;
-        let pos = merge(sign.pos, operand.pos);
+        let mut operand = self.parse_binary(UNARY_OPERAND_PRECEDENCE)?;
+        let pos = join_positions(sign.pos, operand.pos);
         if let ExprKind::Number(number) = &mut operand.kind {
             if op == UnaryOp::Minus {
                 number.value = -number.value;
@@ -63,77 +64,84 @@ impl Parser<'_> {
             operand.pos = pos;
             return Ok(operand);
         }
-        self.grow(self.height, pos)?;
+        self.record_height(self.height, pos)?;
         Ok(Expr { pos, kind: ExprKind::Unary(op, Box::new(operand)) })
     }
 
-    fn postfix(&mut self) -> Parsed<Expr> {
-        let mut expr = self.primary()?;
+    fn parse_postfix(&mut self) -> ParseResult<Expr> {
+        let mut expr = self.parse_primary()?;
         loop {
             match self.peek() {
-                Kind::Keyword(Keyword::Offset) => self.offset(&mut expr)?,
-                Kind::Keyword(Keyword::Anchored) => self.extended_range(&mut expr, true)?,
-                Kind::Keyword(Keyword::Smoothed) => self.extended_range(&mut expr, false)?,
-                Kind::At => self.at_modifier(&mut expr)?,
-                Kind::LeftBracket => expr = self.range(expr)?,
+                TokenKind::Keyword(Keyword::Offset) => self.parse_offset(&mut expr)?,
+                TokenKind::Keyword(Keyword::Anchored) => self.parse_extended_range(&mut expr, true)?,
+                TokenKind::Keyword(Keyword::Smoothed) => self.parse_extended_range(&mut expr, false)?,
+                TokenKind::At => self.parse_at_modifier(&mut expr)?,
+                TokenKind::LeftBracket => expr = self.parse_range_or_subquery(expr)?,
                 _ => return Ok(expr),
             }
         }
     }
 
-    fn primary(&mut self) -> Parsed<Expr> {
+    fn parse_primary(&mut self) -> ParseResult<Expr> {
         self.height = 1;
         let second = self.peek_second();
         match self.peek() {
-            Kind::Number | Kind::Duration => {
-                let (number, pos) = self.number_literal()?;
+            TokenKind::Number | TokenKind::Duration => {
+                let (number, pos) = self.parse_number_literal()?;
                 Ok(Expr { pos, kind: ExprKind::Number(number) })
             }
-            Kind::String => {
+            TokenKind::String => {
                 let token = self.bump();
                 Ok(Expr { pos: token.pos, kind: ExprKind::String(self.unquote(token)) })
             }
-            Kind::LeftParen => self.paren(),
-            Kind::Aggregate(op)
-                if matches!(second, Kind::LeftParen | Kind::Keyword(Keyword::By | Keyword::Without)) =>
+            TokenKind::LeftParen => self.parse_paren(),
+            TokenKind::Aggregate(op)
+                if matches!(
+                    second,
+                    TokenKind::LeftParen | TokenKind::Keyword(Keyword::By | Keyword::Without)
+                ) =>
             {
-                self.aggregate(op)
+                self.parse_aggregate(op)
             }
-            Kind::Identifier | Kind::Start | Kind::End | Kind::Step | Kind::Range
-                if second == Kind::LeftParen =>
+            TokenKind::Identifier
+            | TokenKind::Start
+            | TokenKind::End
+            | TokenKind::Step
+            | TokenKind::Range
+                if second == TokenKind::LeftParen =>
             {
-                self.call()
+                self.parse_call()
             }
-            Kind::LeftBrace => self.vector_selector(),
-            kind if error::is_metric_name(kind) => self.vector_selector(),
-            _ => Err(self.unexpected_here()),
+            TokenKind::LeftBrace => self.parse_vector_selector(),
+            kind if error::is_metric_name(kind) => self.parse_vector_selector(),
+            _ => Err(self.unexpected_in_context()),
         }
     }
 
-    fn paren(&mut self) -> Parsed<Expr> {
+    fn parse_paren(&mut self) -> ParseResult<Expr> {
         let open = self.bump();
-        let inner = self.expr()?;
-        let close = self.expect(Kind::RightParen)?;
-        let pos = merge(open.pos, close.pos);
-        self.grow(self.height, pos)?;
+        let inner = self.parse_expr()?;
+        let close = self.expect(TokenKind::RightParen)?;
+        let pos = join_positions(open.pos, close.pos);
+        self.record_height(self.height, pos)?;
         Ok(Expr { pos, kind: ExprKind::Paren(Box::new(inner)) })
     }
 
     /// Parses a parenthesized argument list, and sets `self.height` to the height of the tallest argument.
-    fn arguments(&mut self) -> Parsed<Vec<Expr>> {
-        self.expect(Kind::LeftParen)?;
+    fn parse_arguments(&mut self) -> ParseResult<Vec<Expr>> {
+        self.expect(TokenKind::LeftParen)?;
         let mut args = Vec::new();
         let mut height = 0;
-        if self.eat(Kind::RightParen).is_none() {
+        if self.eat(TokenKind::RightParen).is_none() {
             loop {
-                args.push(self.expr()?);
+                args.push(self.parse_expr()?);
                 height = height.max(self.height);
-                if self.eat(Kind::RightParen).is_some() {
+                if self.eat(TokenKind::RightParen).is_some() {
                     break;
                 }
-                let comma = self.expect(Kind::Comma)?;
+                let comma = self.expect(TokenKind::Comma)?;
                 // A lexer error takes precedence over the trailing comma error.
-                if self.peek() != Kind::Error && !begins_expression(self.peek()) {
+                if self.peek() != TokenKind::Error && !can_start_expression(self.peek()) {
                     return Err(self.error(comma.pos, "trailing commas not allowed in function call args"));
                 }
             }
@@ -142,14 +150,14 @@ impl Parser<'_> {
         Ok(args)
     }
 
-    fn call(&mut self) -> Parsed<Expr> {
+    fn parse_call(&mut self) -> ParseResult<Expr> {
         let name = self.bump();
-        let args = self.arguments()?;
+        let args = self.parse_arguments()?;
         let text = self.text(name.pos);
         let lower = text.to_ascii_lowercase();
         // Function names that are also lexer keywords are case-insensitive.
-        let looked_up = if name.kind == Kind::Identifier { text } else { lower.as_str() };
-        let Some(func) = Function::from_name(looked_up) else {
+        let function_name = if name.kind == TokenKind::Identifier { text } else { lower.as_str() };
+        let Some(func) = Function::from_name(function_name) else {
             return Err(self.error(name.pos, format!("unknown function with name {text:?}")));
         };
         if func.signature().experimental && !self.options.experimental_functions {
@@ -161,36 +169,36 @@ impl Parser<'_> {
         {
             return Err(self.error(*pos, format!("invalid label name {text}")));
         }
-        let pos = Pos { start: name.pos.start, end: self.last_closing };
-        self.grow(self.height, pos)?;
+        let pos = Pos { start: name.pos.start, end: self.last_closing_end };
+        self.record_height(self.height, pos)?;
         Ok(Expr { pos, kind: ExprKind::Call(Call { func, args }) })
     }
 
-    fn aggregate(&mut self, op: AggregateOp) -> Parsed<Expr> {
-        let word = self.bump();
-        let mut grouping = self.grouping()?;
-        let args = self.within(("aggregation", ""), Self::arguments)?;
+    fn parse_aggregate(&mut self, op: AggregateOp) -> ParseResult<Expr> {
+        let op_token = self.bump();
+        let mut grouping = self.parse_grouping()?;
+        let args = self.with_context(("aggregation", ""), Self::parse_arguments)?;
         if grouping.is_none() {
             // The next token determines whether a grouping follows, so a lexer error there takes precedence
             // over errors in the arguments.
-            if self.peek() == Kind::Error {
-                return Err(self.unexpected_here());
+            if self.peek() == TokenKind::Error {
+                return Err(self.unexpected_in_context());
             }
-            grouping = self.grouping()?;
+            grouping = self.parse_grouping()?;
         }
-        let pos = Pos { start: word.pos.start, end: self.last_closing };
-        self.grow(self.height, pos)?;
-        let aggregate = self.new_aggregate(op, args, grouping.unwrap_or_default(), pos)?;
+        let pos = Pos { start: op_token.pos.start, end: self.last_closing_end };
+        self.record_height(self.height, pos)?;
+        let aggregate = self.build_aggregate(op, args, grouping.unwrap_or_default(), pos)?;
         Ok(Expr { pos, kind: ExprKind::Aggregate(Box::new(aggregate)) })
     }
 
-    fn new_aggregate(
+    fn build_aggregate(
         &self,
         op: AggregateOp,
         mut args: Vec<Expr>,
         grouping: Grouping,
         pos: Pos,
-    ) -> Parsed<Aggregate> {
+    ) -> ParseResult<Aggregate> {
         if args.is_empty() {
             return Err(self.error(pos, "no arguments for aggregate expression provided"));
         }
@@ -205,10 +213,13 @@ impl Parser<'_> {
         let (expected, found) = (if op.takes_param() { 2 } else { 1 }, args.len());
         match (args.pop(), args.pop()) {
             (Some(expr), param) if found == expected => {
-                let named = param.as_ref().filter(|_| op == AggregateOp::CountValues).map(|param| param.pos);
-                let invalid = self.invalid_strings.iter().find(|(pos, _)| Some(*pos) == named);
+                let label_pos =
+                    param.as_ref().filter(|_| op == AggregateOp::CountValues).map(|param| param.pos);
+                let invalid = self.invalid_strings.iter().find(|(pos, _)| Some(*pos) == label_pos);
                 if let Some((pos, text)) = invalid {
-                    return Err(self.error(*pos, format!("invalid label name {text}")).of_evaluation());
+                    return Err(self
+                        .error(*pos, format!("invalid label name {text}"))
+                        .into_evaluation_error());
                 }
                 Ok(Aggregate { op, param, expr, grouping })
             }
@@ -222,46 +233,52 @@ impl Parser<'_> {
     }
 
     /// Parses an optional `by (…)` or `without (…)` clause.
-    fn grouping(&mut self) -> Parsed<Option<Grouping>> {
+    fn parse_grouping(&mut self) -> ParseResult<Option<Grouping>> {
         let without = match self.peek() {
-            Kind::Keyword(Keyword::By) => false,
-            Kind::Keyword(Keyword::Without) => true,
+            TokenKind::Keyword(Keyword::By) => false,
+            TokenKind::Keyword(Keyword::Without) => true,
             _ => return Ok(None),
         };
         self.bump();
-        Ok(Some(Grouping { without, labels: self.grouping_labels()? }))
+        Ok(Some(Grouping { without, labels: self.parse_grouping_labels()? }))
     }
 
     /// Parses the `[range]` or `[range:step]` that follows `expr`.
-    fn range(&mut self, expr: Expr) -> Parsed<Expr> {
+    fn parse_range_or_subquery(&mut self, expr: Expr) -> ParseResult<Expr> {
         let height = self.height;
         let open = self.bump();
-        let in_brackets = ("subquery or range selector", "number, duration, step(), or range()");
-        let range = self.within(in_brackets, Self::positive_duration)?;
-        if let Some(close) = self.eat(Kind::RightBracket) {
-            return self.matrix(expr, range, open, close);
+        let range_context = ("subquery or range selector", "number, duration, step(), or range()");
+        let range = self.with_context(range_context, Self::parse_positive_duration)?;
+        if let Some(close) = self.eat(TokenKind::RightBracket) {
+            return self.build_matrix_selector(expr, range, open, close);
         }
-        if self.eat(Kind::Colon).is_none() {
-            return Err(self.unexpected("subquery or range", "\":\" or \"]\""));
+        if self.eat(TokenKind::Colon).is_none() {
+            return Err(self.unexpected_token("subquery or range", "\":\" or \"]\""));
         }
         let mut step = None;
-        if self.peek() != Kind::RightBracket {
-            let in_step = ("subquery selector", "number, duration, step(), range(), or \"]\"");
-            step = Some(self.within(in_step, Self::positive_duration)?);
+        if self.peek() != TokenKind::RightBracket {
+            let step_context = ("subquery selector", "number, duration, step(), range(), or \"]\"");
+            step = Some(self.with_context(step_context, Self::parse_positive_duration)?);
         }
-        if self.peek() != Kind::RightBracket {
-            return Err(self.unexpected("subquery selector", "\"]\""));
+        if self.peek() != TokenKind::RightBracket {
+            return Err(self.unexpected_token("subquery selector", "\"]\""));
         }
         let close = self.bump();
-        let pos = merge(expr.pos, close.pos);
-        self.grow(height, pos)?;
+        let pos = join_positions(expr.pos, close.pos);
+        self.record_height(height, pos)?;
         let subquery = Subquery { expr, range, step, offset: Default::default(), at: None };
         Ok(Expr { pos, kind: ExprKind::Subquery(Box::new(subquery)) })
     }
 
-    fn matrix(&mut self, expr: Expr, range: crate::ast::Duration, open: Token, close: Token) -> Parsed<Expr> {
+    fn build_matrix_selector(
+        &mut self,
+        expr: Expr,
+        range: crate::ast::Duration,
+        open: Token,
+        close: Token,
+    ) -> ParseResult<Expr> {
         self.height = 1;
-        let brackets = merge(open.pos, close.pos);
+        let brackets = join_positions(open.pos, close.pos);
         let ExprKind::VectorSelector(selector) = expr.kind else {
             return Err(self.error(brackets, "ranges only allowed for vector selectors"));
         };
@@ -272,14 +289,18 @@ impl Parser<'_> {
             return Err(self.error(brackets, "no @ modifiers allowed before range"));
         }
         let kind = ExprKind::MatrixSelector(MatrixSelector { selector, range });
-        Ok(Expr { pos: merge(expr.pos, close.pos), kind })
+        Ok(Expr { pos: join_positions(expr.pos, close.pos), kind })
     }
 }
 
-pub(super) fn begins_expression(kind: Kind) -> bool {
+pub(super) fn can_start_expression(kind: TokenKind) -> bool {
     match kind {
-        Kind::Number | Kind::Duration | Kind::String | Kind::LeftParen | Kind::LeftBrace => true,
-        Kind::Op(BinaryOp::Add | BinaryOp::Sub) => true,
+        TokenKind::Number
+        | TokenKind::Duration
+        | TokenKind::String
+        | TokenKind::LeftParen
+        | TokenKind::LeftBrace => true,
+        TokenKind::Op(BinaryOp::Add | BinaryOp::Sub) => true,
         kind => error::is_metric_name(kind),
     }
 }

@@ -1,17 +1,18 @@
 //! Converts number, duration and string literals to their values.
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::ast::{NumberLiteral, Pos};
 use crate::format::text::quote;
-use crate::lexer::{Kind, Token};
+use crate::lexer::{Token, TokenKind};
 
 impl Parser<'_> {
     /// Consumes the current token, which must be a number or a duration.
-    pub(super) fn number_literal(&mut self) -> Parsed<(NumberLiteral, Pos)> {
+    pub(super) fn parse_number_literal(&mut self) -> ParseResult<(NumberLiteral, Pos)> {
         let token = self.bump();
         let text = self.text(token.pos);
-        let duration = token.kind == Kind::Duration;
-        let value = if duration { duration_ms(text).map(|ms| ms as f64 / 1000.0) } else { number(text) };
+        let duration = token.kind == TokenKind::Duration;
+        let value =
+            if duration { parse_duration_ms(text).map(|ms| ms as f64 / 1000.0) } else { parse_number(text) };
         match value {
             Ok(value) => Ok((NumberLiteral { value, duration }, token.pos)),
             Err(message) => Err(self.error(token.pos, message)),
@@ -34,16 +35,16 @@ impl Parser<'_> {
 
 /// Parses a number in Go syntax: decimal, octal with a leading zero, hexadecimal, floating-point, `Inf` or
 /// `NaN`.
-fn number(text: &str) -> Result<f64, String> {
-    let wrong =
-        |why: &str| format!("error parsing number: strconv.ParseFloat: parsing {}: {why}", quote(text));
+fn parse_number(text: &str) -> Result<f64, String> {
+    let parse_error =
+        |reason: &str| format!("error parsing number: strconv.ParseFloat: parsing {}: {reason}", quote(text));
     if !underscores_separate_digits(text) {
-        return Err(wrong("invalid syntax"));
+        return Err(parse_error("invalid syntax"));
     }
-    let plain: String = text.chars().filter(|c| *c != '_').collect();
-    let lower = plain.to_ascii_lowercase();
+    let stripped: String = text.chars().filter(|c| *c != '_').collect();
+    let lower = stripped.to_ascii_lowercase();
     if let Some(digits) = lower.strip_prefix("0x") {
-        return i64::from_str_radix(digits, 16).map(|n| n as f64).map_err(|_| wrong("invalid syntax"));
+        return i64::from_str_radix(digits, 16).map(|n| n as f64).map_err(|_| parse_error("invalid syntax"));
     }
     if lower.len() > 1
         && lower.starts_with('0')
@@ -55,31 +56,31 @@ fn number(text: &str) -> Result<f64, String> {
         return Ok(integer as f64);
     }
     match lower.parse::<f64>() {
-        Ok(value) if value.is_infinite() && lower != "inf" => Err(wrong("value out of range")),
+        Ok(value) if value.is_infinite() && lower != "inf" => Err(parse_error("value out of range")),
         Ok(value) => Ok(value),
-        Err(_) => Err(wrong("invalid syntax")),
+        Err(_) => Err(parse_error("invalid syntax")),
     }
 }
 
 /// Returns whether every underscore is between two digits, or between the prefix `0x` and a digit.
 fn underscores_separate_digits(text: &str) -> bool {
     let hex = text.len() > 2 && text[..2].eq_ignore_ascii_case("0x");
-    let digit =
+    let is_digit =
         |b: Option<&u8>| b.is_some_and(|b| if hex { b.is_ascii_hexdigit() } else { b.is_ascii_digit() });
     let bytes = text.as_bytes();
-    bytes.iter().enumerate().filter(|(_, b)| **b == b'_').all(|(at, _)| {
-        let before = at.checked_sub(1).and_then(|before| bytes.get(before));
-        digit(bytes.get(at + 1)) && (digit(before) || (hex && at == 2))
+    bytes.iter().enumerate().filter(|(_, b)| **b == b'_').all(|(offset, _)| {
+        let previous = offset.checked_sub(1).and_then(|previous| bytes.get(previous));
+        is_digit(bytes.get(offset + 1)) && (is_digit(previous) || (hex && offset == 2))
     })
 }
 
 /// Parses a duration such as `1h30m` into milliseconds.
-fn duration_ms(text: &str) -> Result<u64, String> {
-    const DAY: u64 = 86_400_000;
+fn parse_duration_ms(text: &str) -> Result<u64, String> {
+    const DAY_MS: u64 = 86_400_000;
     let units = [
-        ("y", 365 * DAY),
-        ("w", 7 * DAY),
-        ("d", DAY),
+        ("y", 365 * DAY_MS),
+        ("w", 7 * DAY_MS),
+        ("d", DAY_MS),
         ("h", 3_600_000),
         ("m", 60_000),
         ("s", 1000),
@@ -88,7 +89,7 @@ fn duration_ms(text: &str) -> Result<u64, String> {
     let invalid = || format!("not a valid duration string: {}", quote(text));
     let mut rest = text;
     let mut total = 0u64;
-    let mut allowed = 0;
+    let mut min_unit_index = 0;
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
         let letters = rest[digits..].bytes().take_while(u8::is_ascii_alphabetic).count();
@@ -97,17 +98,20 @@ fn duration_ms(text: &str) -> Result<u64, String> {
             return Err(format!("unknown unit {} in duration {}", quote(unit), quote(text)));
         }
         // Each unit may appear once, in descending order.
-        let place = units.iter().position(|(name, _)| *name == unit).filter(|place| *place >= allowed);
-        let (Some(place), true) = (place, digits > 0) else { return Err(invalid()) };
-        let (_, length) = units[place];
+        let unit_index = units
+            .iter()
+            .position(|(name, _)| *name == unit)
+            .filter(|unit_index| *unit_index >= min_unit_index);
+        let (Some(unit_index), true) = (unit_index, digits > 0) else { return Err(invalid()) };
+        let (_, unit_ms) = units[unit_index];
         let count: Option<u64> = rest[..digits].parse().ok();
         total = count
-            .and_then(|count| count.checked_mul(length))
+            .and_then(|count| count.checked_mul(unit_ms))
             .and_then(|ms| total.checked_add(ms))
             // Prometheus stores durations as signed 64-bit nanoseconds.
             .filter(|ms| *ms <= i64::MAX as u64 / 1_000_000)
             .ok_or_else(|| "duration out of range".to_owned())?;
-        allowed = place + 1;
+        min_unit_index = unit_index + 1;
         rest = &rest[digits + letters..];
     }
     Ok(total)
@@ -138,7 +142,7 @@ fn unquote(text: &str) -> Vec<u8> {
             'U' => (8, 16),
             '0'..='7' => (2, 8),
             _ => {
-                out.push(plain_escape(escaped));
+                out.push(simple_escape_byte(escaped));
                 continue;
             }
         };
@@ -157,7 +161,7 @@ fn unquote(text: &str) -> Vec<u8> {
     out
 }
 
-fn plain_escape(escaped: char) -> u8 {
+fn simple_escape_byte(escaped: char) -> u8 {
     match escaped {
         'a' => 7,
         'b' => 8,

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 /// Asserts that `query` prints as `expected` and round-trips, or fails with the message `expected`.
 #[track_caller]
 fn check(query: &str, expected: &str) {
-    let found = match parse(query, &ParserOptions::default()) {
+    let actual = match parse(query, &ParserOptions::default()) {
         Ok(expr) => {
             let printed = expr.to_string();
             assert_eq!(parse(&printed, &ParserOptions::default()).as_ref(), Ok(&expr), "{printed}");
@@ -15,17 +15,17 @@ fn check(query: &str, expected: &str) {
         }
         Err(error) => error.to_string(),
     };
-    assert_eq!(found, expected, "{query}");
+    assert_eq!(actual, expected, "{query}");
 }
 
 /// Asserts that `query` fails with the message `expected` under `options`, which disable a feature.
 #[track_caller]
-fn check_without(options: ParserOptions, query: &str, expected: &str) {
+fn check_disabled_feature(options: ParserOptions, query: &str, expected: &str) {
     assert_eq!(parse(query, &options).map_err(|e| e.to_string()), Err(expected.to_owned()));
 }
 
 #[test]
-fn numbers_in_all_notations() {
+fn parses_number_literals() {
     check("1_000", "1000");
     check("0x1F", "31");
     check("0x_1f", "31");
@@ -51,7 +51,7 @@ fn numbers_in_all_notations() {
 }
 
 #[test]
-fn strings_in_all_notations() {
+fn parses_string_literals() {
     check(r#""a\tb\x41\u00e9\U0001F600\101""#, "\"a\\tbAé😀A\"");
     check(r"'it\'s \\'", r#""it's \\""#);
     check(r"`raw \n`", r#""raw \\n""#);
@@ -65,17 +65,19 @@ fn strings_in_all_notations() {
 }
 
 #[test]
-fn operators_bind_as_upstream() {
+fn operator_precedence_matches_prometheus() {
     // Print brackets around every operation to show the shape of the tree.
     let grouped = |query: &str| {
-        fn show(expr: &Expr) -> String {
+        fn format_tree(expr: &Expr) -> String {
             match &expr.kind {
-                ExprKind::Binary(b) => format!("[{} {} {}]", show(&b.lhs), b.op.as_str(), show(&b.rhs)),
-                ExprKind::Unary(op, inner) => format!("{}[{}]", op.as_str(), show(inner)),
+                ExprKind::Binary(b) => {
+                    format!("[{} {} {}]", format_tree(&b.lhs), b.op.as_str(), format_tree(&b.rhs))
+                }
+                ExprKind::Unary(op, inner) => format!("{}[{}]", op.as_str(), format_tree(inner)),
                 _ => expr.to_string(),
             }
         }
-        show(&parse(query, &ParserOptions::default()).unwrap())
+        format_tree(&parse(query, &ParserOptions::default()).unwrap())
     };
     assert_eq!(grouped("a + b * c ^ d ^ e"), "[a + [b * [c ^ [d ^ e]]]]");
     assert_eq!(grouped("a - b - c"), "[[a - b] - c]");
@@ -89,7 +91,7 @@ fn operators_bind_as_upstream() {
 }
 
 #[test]
-fn selectors_and_quoted_names() {
+fn parses_selectors_and_quoted_names() {
     check("m{}", "m");
     check(
         r#"{"my.metric", "label.name"='x', b!="", a=~"y.*"}"#,
@@ -126,7 +128,7 @@ fn selectors_and_quoted_names() {
 }
 
 #[test]
-fn modifiers_of_selectors() {
+fn parses_selector_modifiers() {
     check("m offset -1w @ 1.5", "m @ 1.500 offset -1w");
     check("m[90s] @ start() offset 5", "m[1m30s] @ start() offset 5s");
     check("m[5m] smoothed", "m[5m] smoothed");
@@ -155,7 +157,7 @@ fn modifiers_of_selectors() {
 }
 
 #[test]
-fn durations_are_expressions() {
+fn parses_duration_expressions() {
     check("m[5m+1m]", "m[5m + 1m]");
     check("m[60*30]", "m[60 * 30]");
     check("m[-(Step()-5)*2 : min_of(range(), 1h)]", "m[-(step() - 5) * 2:min_of(range(), 1h)]");
@@ -201,7 +203,7 @@ fn durations_are_expressions() {
 }
 
 #[test]
-fn aggregations_and_calls() {
+fn parses_aggregations_and_calls() {
     check("sum(m) by (a, \"b.c\")", "sum by (a, \"b.c\") (m)");
     check("sum by () (m)", "sum(m)");
     check("sum without () (m)", "sum without () (m)");
@@ -260,7 +262,7 @@ fn aggregations_and_calls() {
 }
 
 #[test]
-fn matching_of_binary_operators() {
+fn parses_vector_matching() {
     check("a == bool on (x) group_left (y) b", "a == bool on (x) group_left (y) b");
     check("a + ignoring(x) group_right b", "a + ignoring (x) group_right () b");
     check("a + fill(0) b", "a + fill (0) b");
@@ -292,7 +294,7 @@ fn matching_of_binary_operators() {
 }
 
 #[test]
-fn positions_count_lines_and_bytes() {
+fn errors_report_line_and_byte_column() {
     check("", "unknown position: parse error: no expression found in input");
     check(" # only a comment", "1:1: parse error: no expression found in input");
     check("a +\n  # note\n  )", "3:4: parse error: unexpected right parenthesis ')'");
@@ -308,25 +310,33 @@ fn positions_count_lines_and_bytes() {
 }
 
 #[test]
-fn parts_of_the_language_can_be_switched_off() {
+fn rejects_disabled_features() {
     let all = ParserOptions::default();
     let off = ParserOptions { experimental_functions: false, ..all };
-    check_without(off, "mad_over_time(m[5m])", "1:1: parse error: function \"mad_over_time\" is not enabled");
-    check_without(
+    check_disabled_feature(
+        off,
+        "mad_over_time(m[5m])",
+        "1:1: parse error: function \"mad_over_time\" is not enabled",
+    );
+    check_disabled_feature(
         off,
         "limitk(2, m)",
         "1:1: parse error: limitk() is experimental and must be enabled with --enable-feature=promql-experimental-functions",
     );
     let off = ParserOptions { duration_expressions: false, ..all };
-    check_without(off, "m[1m+1m]", "1:3: parse error: experimental duration expression is not enabled");
+    check_disabled_feature(
+        off,
+        "m[1m+1m]",
+        "1:3: parse error: experimental duration expression is not enabled",
+    );
     let off = ParserOptions { extended_range_modifiers: false, ..all };
-    check_without(
+    check_disabled_feature(
         off,
         "m[1m] smoothed",
         "1:1: parse error: smoothed modifier is experimental and not enabled",
     );
     let off = ParserOptions { binop_fill: false, ..all };
-    check_without(
+    check_disabled_feature(
         off,
         "a + fill(1) b",
         "1:1: parse error: binop fill modifiers are experimental and not enabled",
@@ -334,35 +344,35 @@ fn parts_of_the_language_can_be_switched_off() {
 }
 
 #[test]
-fn depth_and_size_are_bounded() {
-    let too_deep = |query: &str| parse(query, &ParserOptions::default()).unwrap_err().message;
+fn limits_query_depth_and_size() {
+    let error_message = |query: &str| parse(query, &ParserOptions::default()).unwrap_err().message;
     assert!(
-        too_deep(&"(".repeat(100_000)).contains("nested too deeply")
-            || too_deep(&"(".repeat(100_000)).contains("unclosed")
+        error_message(&"(".repeat(100_000)).contains("nested too deeply")
+            || error_message(&"(".repeat(100_000)).contains("unclosed")
     );
-    assert!(too_deep(&"-".repeat(100_000)).contains("nested too deeply"));
-    assert!(too_deep(&"2^".repeat(100_000)).contains("nested too deeply"));
-    assert!(too_deep(&format!("a{}", "+a".repeat(100_000))).contains("too many levels"));
-    assert!(too_deep(&format!("m{}", "[1m:1m]".repeat(100_000))).contains("too many levels"));
-    assert!(too_deep(&format!("m[1{}]", "+1".repeat(100_000))).contains("too many operators"));
-    assert!(too_deep(&format!("m[{}]", "(".repeat(100_000))).contains("nested too deeply"));
-    assert!(too_deep(&"a".repeat(MAX_QUERY_BYTES + 1)).contains("longer than"));
+    assert!(error_message(&"-".repeat(100_000)).contains("nested too deeply"));
+    assert!(error_message(&"2^".repeat(100_000)).contains("nested too deeply"));
+    assert!(error_message(&format!("a{}", "+a".repeat(100_000))).contains("too many levels"));
+    assert!(error_message(&format!("m{}", "[1m:1m]".repeat(100_000))).contains("too many levels"));
+    assert!(error_message(&format!("m[1{}]", "+1".repeat(100_000))).contains("too many operators"));
+    assert!(error_message(&format!("m[{}]", "(".repeat(100_000))).contains("nested too deeply"));
+    assert!(error_message(&"a".repeat(MAX_QUERY_BYTES + 1)).contains("longer than"));
     assert!(parse(&format!("a{}", " or a".repeat(500)), &ParserOptions::default()).is_ok());
 }
 
 proptest! {
     #[test]
-    fn no_text_makes_the_parser_panic(text in "\\PC{0,80}") {
+    fn arbitrary_strings_do_not_panic(text in "\\PC{0,80}") {
         let _ = parse(&text, &ParserOptions::default());
     }
 
     #[test]
-    fn no_bytes_make_the_parser_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120)) {
+    fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120)) {
         let _ = parse(&String::from_utf8_lossy(&bytes), &ParserOptions::default());
     }
 
     #[test]
-    fn no_sequence_of_words_makes_the_parser_panic(words in proptest::collection::vec(word(), 0..30)) {
+    fn arbitrary_token_sequences_round_trip_or_fail(words in proptest::collection::vec(word(), 0..30)) {
         let text = words.join(" ");
         if let Ok(expr) = parse(&text, &ParserOptions::default()) {
             let printed = expr.to_string();

@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicBool;
 
 use tricord_promql::ast::{Expr, ExprKind, Remote};
 use tricord_promql::eval::{
-    DUPLICATE_LABELSET, ErrorKind, EvalError, EvalOptions, Evaluated, NoSources, Sources, evaluate,
+    DUPLICATE_LABELSET, ErrorKind, EvalError, EvalOptions, EvalResult, NoSources, Sources, evaluate,
     subquery_grid,
 };
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::value::{Column, Grid, QueryValue, is_absent};
-use tricord_promqltest::{Command, MemoryStorage, parse_script};
+use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
+use tricord_promqltest::{MemoryStorage, ScriptCommand, parse_script};
 
 const DATA: &str = r#"load 1m
   a_total{job="x"} 0+60x20
@@ -29,38 +29,42 @@ const DATA: &str = r#"load 1m
 fn storage() -> MemoryStorage {
     let mut storage = MemoryStorage::default();
     for command in parse_script(DATA).unwrap() {
-        if let Command::Load(load) = command {
+        if let ScriptCommand::Load(load) = command {
             load.series.iter().for_each(|series| storage.insert(&series.labels, &series.points));
         }
     }
     storage
 }
 
-const HOUR: Grid = Grid { start_ms: 0, end_ms: 1_200_000, step_ms: 60_000 };
+const RANGE_GRID: EvalGrid = EvalGrid { start_ms: 0, end_ms: 1_200_000, step_ms: 60_000 };
 
-fn run_with(query: &str, grid: Grid, change: impl Fn(&mut EvalOptions)) -> Result<Evaluated, EvalError> {
+fn run_with(
+    query: &str,
+    grid: EvalGrid,
+    configure: impl Fn(&mut EvalOptions),
+) -> Result<EvalResult, EvalError> {
     let expr = parse(query, &ParserOptions::default()).unwrap();
     let mut options = EvalOptions::new(grid);
-    change(&mut options);
+    configure(&mut options);
     evaluate(&expr, grid, &storage(), &NoSources, &options)
 }
 
-fn run(query: &str, grid: Grid) -> Result<Evaluated, EvalError> {
+fn run(query: &str, grid: EvalGrid) -> Result<EvalResult, EvalError> {
     run_with(query, grid, |_| {})
 }
 
 /// Asserts the series, in order, that an instant query returns at 10 minutes.
 fn check(query: &str, expected: &[&str]) {
-    let QueryValue::Vector(columns) = run(query, Grid::instant(600_000)).unwrap().value else {
+    let QueryValue::Vector(columns) = run(query, EvalGrid::instant(600_000)).unwrap().value else {
         panic!("{query}")
     };
-    let shown: Vec<String> =
+    let actual: Vec<String> =
         columns.iter().map(|column| format!("{} {}", column.labels, column.floats[0])).collect();
-    assert_eq!(shown, expected, "{query}");
+    assert_eq!(actual, expected, "{query}");
 }
 
 #[test]
-fn names_go_where_values_change_their_meaning() {
+fn drops_metric_name_when_values_change_meaning() {
     check("rate(a_total[5m])", &[r#"{job="x"} 1"#]);
     check("last_over_time(a_total[5m])", &[r#"{__name__="a_total", job="x"} 600"#]);
     check("a_total > 1", &[r#"{__name__="a_total", job="x"} 600"#]);
@@ -77,16 +81,16 @@ fn names_go_where_values_change_their_meaning() {
 }
 
 #[test]
-fn dropped_names_must_leave_label_sets_apart() {
+fn rejects_duplicate_label_sets_after_name_removal() {
     for query in [
         "rate({__name__=~\"[ab]_total\"}[5m])",
         "-{__name__=~\"[ab]_total\"}",
         "{__name__=~\"[ab]_total\"} * 2",
         "abs({__name__=~\"[ab]_total\"})",
     ] {
-        let failed = run(query, Grid::instant(600_000)).unwrap_err();
+        let error = run(query, EvalGrid::instant(600_000)).unwrap_err();
         assert_eq!(
-            (failed.kind(), failed.to_string()),
+            (error.kind(), error.to_string()),
             (ErrorKind::Execution, DUPLICATE_LABELSET.to_owned()),
             "{query}"
         );
@@ -94,25 +98,25 @@ fn dropped_names_must_leave_label_sets_apart() {
 }
 
 #[test]
-fn ranges_and_lookback_leave_their_start_out() {
+fn ranges_and_lookback_are_left_open() {
     check("count_over_time(a_total[2m])", &[r#"{job="x"} 2"#]);
     // The last sample is exactly five minutes old.
-    let QueryValue::Vector(columns) = run("a_total", Grid::instant(1_500_000)).unwrap().value else {
+    let QueryValue::Vector(columns) = run("a_total", EvalGrid::instant(1_500_000)).unwrap().value else {
         panic!()
     };
     assert!(columns.is_empty());
-    let QueryValue::Vector(columns) = run("a_total", Grid::instant(1_499_999)).unwrap().value else {
+    let QueryValue::Vector(columns) = run("a_total", EvalGrid::instant(1_499_999)).unwrap().value else {
         panic!()
     };
     assert_eq!(columns.len(), 1);
-    let QueryValue::Vector(columns) = run("gauge{job=\"x\"}", HOUR).unwrap().value else { panic!() };
+    let QueryValue::Vector(columns) = run("gauge{job=\"x\"}", RANGE_GRID).unwrap().value else { panic!() };
     let present: Vec<bool> = columns[0].floats[..8].iter().map(|value| !is_absent(*value)).collect();
     assert_eq!(present, [true, true, true, true, true, false, true, true]);
 }
 
 #[test]
-fn notes_name_their_place_in_the_query() {
-    let evaluated = run_with("sum(\n  rate(gauge[5m]))", HOUR, |options| {
+fn annotations_include_query_position() {
+    let evaluated = run_with("sum(\n  rate(gauge[5m]))", RANGE_GRID, |options| {
         options.query_text = Some(Arc::from("sum(\n  rate(gauge[5m]))"));
     });
     let infos: Vec<String> = evaluated.unwrap().annotations.infos.into_iter().collect();
@@ -122,43 +126,44 @@ fn notes_name_their_place_in_the_query() {
 }
 
 #[test]
-fn of_several_errors_the_first_is_shown_and_none_is_passed_over() {
+fn reports_first_matching_error_even_with_empty_topk() {
     for query in ["left + on (g) right", "topk(0, left + on (g) right)", "bottomk(-1, left + on (g) right)"] {
-        let failed = run(query, Grid::instant(600_000)).unwrap_err().to_string();
+        let error = run(query, EvalGrid::instant(600_000)).unwrap_err().to_string();
         assert!(
-            failed.contains("duplicate series for the match group {g=\"2\"} on the right"),
-            "{query}: {failed}"
+            error.contains("duplicate series for the match group {g=\"2\"} on the right"),
+            "{query}: {error}"
         );
     }
 }
 
 #[test]
-fn limits_are_kept_and_named() {
-    let failed = run_with("a_total", HOUR, |options| options.max_samples = 20).unwrap_err();
+fn reports_sample_limit_cancellation_and_bad_data() {
+    let error = run_with("a_total", RANGE_GRID, |options| options.max_samples = 20).unwrap_err();
     let text = "query processing would load too many samples into memory in query execution";
-    assert_eq!((failed.kind(), failed.to_string()), (ErrorKind::Execution, text.to_owned()));
-    assert!(run_with("a_total", HOUR, |options| options.max_samples = 21).is_ok());
+    assert_eq!((error.kind(), error.to_string()), (ErrorKind::Execution, text.to_owned()));
+    assert!(run_with("a_total", RANGE_GRID, |options| options.max_samples = 21).is_ok());
     // A subquery with too many steps is rejected before anything is allocated.
-    let failed = run("sum_over_time(a_total[100y:1ms])", Grid::instant(1_200_000)).unwrap_err();
-    assert_eq!(failed.to_string(), text);
+    let error = run("sum_over_time(a_total[100y:1ms])", EvalGrid::instant(1_200_000)).unwrap_err();
+    assert_eq!(error.to_string(), text);
     let cancelled = Some(Arc::new(AtomicBool::new(true)));
-    let failed = run_with("a_total", HOUR, |options| options.cancelled.clone_from(&cancelled)).unwrap_err();
-    assert_eq!(failed.kind(), ErrorKind::Canceled);
-    let failed = run("a_total[5m]", HOUR).unwrap_err();
-    assert_eq!(failed.kind(), ErrorKind::BadData);
+    let error =
+        run_with("a_total", RANGE_GRID, |options| options.cancelled.clone_from(&cancelled)).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Canceled);
+    let error = run("a_total[5m]", RANGE_GRID).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::BadData);
 }
 
 /// The result of one remotely evaluated subexpression.
-struct Part(Vec<Column>);
+struct RemoteResult(Vec<SeriesColumn>);
 
-impl Sources for Part {
-    fn columns(&self, id: usize) -> Option<&[Column]> {
+impl Sources for RemoteResult {
+    fn columns(&self, id: usize) -> Option<&[SeriesColumn]> {
         (id == 7).then_some(&self.0)
     }
 }
 
 /// Replaces the first aggregation with a remote leaf and returns the aggregation.
-fn cut(expr: &mut Expr) -> Option<Expr> {
+fn extract_aggregation(expr: &mut Expr) -> Option<Expr> {
     if matches!(expr.kind, ExprKind::Aggregate(_)) {
         let leaf = ExprKind::Remote(Remote {
             id: 7,
@@ -169,49 +174,49 @@ fn cut(expr: &mut Expr) -> Option<Expr> {
         });
         return Some(Expr { pos: expr.pos, kind: std::mem::replace(&mut expr.kind, leaf) });
     }
-    expr.children_mut().into_iter().find_map(cut)
+    expr.children_mut().into_iter().find_map(extract_aggregation)
 }
 
 #[test]
-fn parts_from_elsewhere_stand_for_what_they_replace() {
+fn remote_results_match_local_evaluation() {
     let storage = storage();
-    let options = EvalOptions::new(HOUR);
+    let options = EvalOptions::new(RANGE_GRID);
     for query in [
         "sum by (job) (rate({__name__=~\"a_total\"}[5m])) * 2",
         "max_over_time(sum by (job) (a_total)[6m:90s] offset 1m)",
         "sum(a_total) + on () group_right gauge",
     ] {
         let mut expr = parse(query, &ParserOptions::default()).unwrap();
-        let whole = evaluate(&expr, HOUR, &storage, &NoSources, &options).unwrap();
-        let mut grid = HOUR;
+        let local = evaluate(&expr, RANGE_GRID, &storage, &NoSources, &options).unwrap();
+        let mut grid = RANGE_GRID;
         expr.walk(&mut |node| {
             if let ExprKind::Subquery(subquery) = &node.kind {
-                grid = subquery_grid(subquery, HOUR, &options).unwrap();
+                grid = subquery_grid(subquery, RANGE_GRID, &options).unwrap();
             }
         });
-        let part = cut(&mut expr).unwrap();
+        let aggregation = extract_aggregation(&mut expr).unwrap();
         let QueryValue::Vector(columns) =
-            evaluate(&part, grid, &storage, &NoSources, &options).unwrap().value
+            evaluate(&aggregation, grid, &storage, &NoSources, &options).unwrap().value
         else {
             panic!("{query}");
         };
-        let joined = evaluate(&expr, HOUR, &storage, &Part(columns), &options).unwrap();
-        assert_eq!(format!("{:?}", joined.value), format!("{:?}", whole.value), "{query}");
-        let failed = evaluate(&expr, HOUR, &storage, &NoSources, &options).unwrap_err();
-        assert_eq!(failed.kind(), ErrorKind::Internal);
+        let with_remote = evaluate(&expr, RANGE_GRID, &storage, &RemoteResult(columns), &options).unwrap();
+        assert_eq!(format!("{:?}", with_remote.value), format!("{:?}", local.value), "{query}");
+        let error = evaluate(&expr, RANGE_GRID, &storage, &NoSources, &options).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Internal);
     }
 }
 
 #[test]
-fn values_are_counted_at_the_steps_that_have_them() {
-    const MINUTE: i64 = 60_000;
+fn count_values_returns_sparse_matrix() {
+    const MINUTE_MS: i64 = 60_000;
     let mut storage = MemoryStorage::default();
     let script = "load 1m\n  m{i=\"1\"} 0+1x9999\n  m{i=\"2\"} 20000+1x9999\n  m{i=\"3\"} 0+1x9999\n";
     for command in parse_script(script).unwrap() {
-        let Command::Load(load) = command else { continue };
+        let ScriptCommand::Load(load) = command else { continue };
         load.series.iter().for_each(|series| storage.insert(&series.labels, &series.points));
     }
-    let grid = Grid { start_ms: 0, end_ms: 9_999 * MINUTE, step_ms: MINUTE };
+    let grid = EvalGrid { start_ms: 0, end_ms: 9_999 * MINUTE_MS, step_ms: MINUTE_MS };
     let run = |query: &str| {
         let expr = parse(query, &ParserOptions::default()).unwrap();
         evaluate(
@@ -223,37 +228,37 @@ fn values_are_counted_at_the_steps_that_have_them() {
         )
     };
     // One column per output series would need 200 million values.
-    let counted = run("(count_values by (job) (\"v\", m))").unwrap();
-    assert!(counted.stats.peak_samples <= 60_000, "{}", counted.stats.peak_samples);
-    let QueryValue::Matrix(series) = counted.value else { panic!("columns") };
+    let result = run("(count_values by (job) (\"v\", m))").unwrap();
+    assert!(result.stats.peak_samples <= 60_000, "{}", result.stats.peak_samples);
+    let QueryValue::Matrix(series) = result.value else { panic!("expected a matrix") };
     assert_eq!(series.len(), 20_000);
     assert!(series.is_sorted_by(|a, b| a.0 < b.0) && series.iter().all(|(_, points)| points.len() == 1));
-    let of = |value: &str| {
+    let first_point = |value: &str| {
         let (_, points) = series.iter().find(|(labels, _)| labels.get("v") == Some(value)).unwrap();
-        (points.t_ms[0] / MINUTE, points.floats[0])
+        (points.t_ms[0] / MINUTE_MS, points.floats[0])
     };
-    assert_eq!((of("77"), of("20077")), ((77, 2.0), (77, 1.0)));
+    assert_eq!((first_point("77"), first_point("20077")), ((77, 2.0), (77, 1.0)));
     // An enclosing operator needs dense columns, which exceed the limit.
-    let failed = run("count_values(\"v\", m) > 0").unwrap_err();
-    assert!(matches!(failed, EvalError::TooManySamples(_)), "{failed}");
+    let error = run("count_values(\"v\", m) > 0").unwrap_err();
+    assert!(matches!(error, EvalError::TooManySamples(_)), "{error}");
     assert!(matches!(run("count(count_values(\"v\", m < 100))").unwrap().value, QueryValue::Vector(columns)
         if columns[0].floats[..101].iter().filter(|value| **value == 1.0).count() == 100));
 }
 
 #[test]
-fn values_that_are_long_texts_are_bounded() {
-    const MINUTE: i64 = 60_000;
+fn count_values_charges_long_labels_to_sample_limit() {
+    const MINUTE_MS: i64 = 60_000;
     // Each histogram formats to a label value of more than a kilobyte.
     let ones = vec!["1"; 60].join(" ");
     let histogram = format!("{{{{schema:0 sum:60 count:60 buckets:[{ones}]}}}}");
     let mut storage = MemoryStorage::default();
     let script = format!("load 1m\n  m {histogram}+{histogram}x19999\n");
     for command in parse_script(&script).unwrap() {
-        let Command::Load(load) = command else { continue };
+        let ScriptCommand::Load(load) = command else { continue };
         load.series.iter().for_each(|series| storage.insert(&series.labels, &series.points));
     }
     let run = |steps: i64| {
-        let grid = Grid { start_ms: 0, end_ms: (steps - 1) * MINUTE, step_ms: MINUTE };
+        let grid = EvalGrid { start_ms: 0, end_ms: (steps - 1) * MINUTE_MS, step_ms: MINUTE_MS };
         let expr = parse("count_values(\"v\", m)", &ParserOptions::default()).unwrap();
         let options = EvalOptions { max_samples: 2_000_000, ..EvalOptions::new(grid) };
         evaluate(&expr, grid, &storage, &NoSources, &options)

@@ -6,12 +6,12 @@ use std::fmt::Write as _;
 use tricord_promql::ast::{Expr, ExprKind};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promqltest::{LocalTarget, Outcome, run_script};
+use tricord_promqltest::{EvalOutcome, LocalTarget, run_script};
 
 use crate::cases;
 
 /// The number of `eval` commands in each Prometheus 3.14 script. All of them pass.
-const EVALS: [(&str, usize); 21] = [
+const UPSTREAM_EVAL_COUNTS: [(&str, usize); 21] = [
     ("aggregators", 160),
     ("at_modifier", 71),
     ("collision", 2),
@@ -36,56 +36,57 @@ const EVALS: [(&str, usize); 21] = [
 ];
 
 /// Runs the scripts, and returns their outcomes and a printable report.
-fn run(files: Vec<(String, String)>) -> (Vec<(String, Vec<Outcome>)>, String) {
+fn run_scripts(files: Vec<(String, String)>) -> (Vec<(String, Vec<EvalOutcome>)>, String) {
     let mut report = String::new();
-    let mut all = Vec::new();
+    let mut results = Vec::new();
     for (name, text) in files {
         let outcomes =
             run_script(&text, &mut LocalTarget::default()).unwrap_or_else(|error| panic!("{name}: {error}"));
         for outcome in &outcomes {
             if let Err(error) = &outcome.result {
-                let Outcome { line, query, classes, .. } = outcome;
+                let EvalOutcome { line, query, features: classes, .. } = outcome;
                 writeln!(report, "{name}:{line} {query} {classes:?}\n    {error}").unwrap();
             }
         }
-        writeln!(report, "{name}: {}", figures(&outcomes)).unwrap();
-        all.push((name, outcomes));
+        writeln!(report, "{name}: {}", format_summary(&outcomes)).unwrap();
+        results.push((name, outcomes));
     }
-    let outcomes: Vec<Outcome> = all.iter().flat_map(|(_, outcomes)| outcomes).cloned().collect();
-    writeln!(report, "all: {}", figures(&outcomes)).unwrap();
-    (all, report)
+    let outcomes: Vec<EvalOutcome> = results.iter().flat_map(|(_, outcomes)| outcomes).cloned().collect();
+    writeln!(report, "all: {}", format_summary(&outcomes)).unwrap();
+    (results, report)
 }
 
 #[test]
 #[cfg_attr(
     not(upstream_cases),
-    ignore = "needs the cases of Prometheus: see PROMQLTEST_DIR in CONTRIBUTING.md"
+    ignore = "needs the Prometheus test scripts; see PROMQLTEST_DIR in CONTRIBUTING.md"
 )]
-fn upstream_cases() {
-    let (all, report) = run(cases::upstream());
-    assert!(!all.is_empty(), "no script is there");
+fn upstream_cases_pass() {
+    let (results, report) = run_scripts(cases::upstream_scripts());
+    assert!(!results.is_empty(), "no upstream scripts found");
     println!("{report}");
-    let mut short = Vec::new();
-    for (name, outcomes) in all {
+    let mut regressions = Vec::new();
+    for (name, outcomes) in results {
         let passed = outcomes.iter().filter(|outcome| outcome.result.is_ok()).count();
-        let floor = EVALS.iter().find(|(known, _)| *known == name).map_or(0, |(_, evals)| *evals);
-        if passed < floor {
-            short.push(format!("{name}: {passed} of {floor}"));
+        let min_passed =
+            UPSTREAM_EVAL_COUNTS.iter().find(|(script, _)| *script == name).map_or(0, |(_, evals)| *evals);
+        if passed < min_passed {
+            regressions.push(format!("{name}: {passed} of {min_passed}"));
         }
     }
-    assert!(short.is_empty(), "fewer evals pass than before: {short:?}\n{report}");
+    assert!(regressions.is_empty(), "fewer evals pass than before: {regressions:?}\n{report}");
 }
 
 #[test]
-fn own_cases() {
-    let (all, report) = run(cases::own());
+fn tricord_cases_pass() {
+    let (results, report) = run_scripts(cases::tricord_scripts());
     println!("{report}");
-    let failed = all.iter().flat_map(|(_, outcomes)| outcomes).filter(|outcome| outcome.result.is_err());
-    assert_eq!(failed.count(), 0, "own cases fail\n{report}");
+    let failed = results.iter().flat_map(|(_, outcomes)| outcomes).filter(|outcome| outcome.result.is_err());
+    assert_eq!(failed.count(), 0, "Tricord's test cases failed\n{report}");
 }
 
 /// Adds the names of the functions, aggregations and binary operators in `expr` to `found`.
-fn words(expr: &Expr, found: &mut BTreeSet<String>) {
+fn collect_operations(expr: &Expr, found: &mut BTreeSet<String>) {
     expr.walk(&mut |node| {
         match &node.kind {
             ExprKind::Call(call) => found.insert(call.func.as_str().to_owned()),
@@ -97,15 +98,15 @@ fn words(expr: &Expr, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn own_cases_use_the_whole_language() {
+fn tricord_cases_cover_every_operation() {
     let mut found = BTreeSet::new();
     let mut text = String::new();
-    for (_, script) in cases::own() {
-        let (outcomes, _) = run(vec![(String::new(), script)]);
+    for (_, script) in cases::tricord_scripts() {
+        let (outcomes, _) = run_scripts(vec![(String::new(), script)]);
         for outcome in outcomes.into_iter().flat_map(|(_, outcomes)| outcomes) {
             let options = ParserOptions { experimental_functions: true, ..ParserOptions::default() };
             if let Ok(expr) = parse(&outcome.query, &options) {
-                words(&expr, &mut found);
+                collect_operations(&expr, &mut found);
                 writeln!(text, "{expr}").unwrap();
             }
         }
@@ -114,25 +115,25 @@ fn own_cases_use_the_whole_language() {
     let aggregations =
         "sum avg count min max group stddev stdvar topk bottomk count_values quantile limitk limit_ratio";
     let operators = "+ - * / % ^ atan2 == != < <= > >= and or unless </ >/";
-    let wanted = functions.chain(aggregations.split(' ')).chain(operators.split(' '));
-    let missing: Vec<&str> = wanted.filter(|word| !found.contains(*word)).collect();
-    assert!(missing.is_empty(), "no own case uses {missing:?}");
+    let required = functions.chain(aggregations.split(' ')).chain(operators.split(' '));
+    let missing: Vec<&str> = required.filter(|word| !found.contains(*word)).collect();
+    assert!(missing.is_empty(), "no Tricord test case uses {missing:?}");
     let modifiers = "by without on ignoring group_left group_right offset @ start() end() bool anchored smoothed fill \
                      fill_left fill_right";
     let missing: Vec<&str> = modifiers.split_whitespace().filter(|word| !text.contains(word)).collect();
-    assert!(missing.is_empty(), "no own case uses {missing:?}");
+    assert!(missing.is_empty(), "no Tricord test case uses {missing:?}");
 }
 
-fn figures(outcomes: &[Outcome]) -> String {
-    let passed = |keep: &dyn Fn(&&Outcome) -> bool| {
-        let of: Vec<&Outcome> = outcomes.iter().filter(keep).collect();
-        format!("{} of {}", of.iter().filter(|outcome| outcome.result.is_ok()).count(), of.len())
+fn format_summary(outcomes: &[EvalOutcome]) -> String {
+    let passed = |predicate: &dyn Fn(&&EvalOutcome) -> bool| {
+        let selected: Vec<&EvalOutcome> = outcomes.iter().filter(predicate).collect();
+        format!("{} of {}", selected.iter().filter(|outcome| outcome.result.is_ok()).count(), selected.len())
     };
     format!(
         "passed {} evals; plain {}, native histograms {}, experimental {}",
         passed(&|_| true),
-        passed(&|outcome| outcome.classes.is_plain()),
-        passed(&|outcome| outcome.classes.native_histograms),
-        passed(&|outcome| outcome.classes.experimental && !outcome.classes.native_histograms),
+        passed(&|outcome| outcome.features.is_plain()),
+        passed(&|outcome| outcome.features.native_histograms),
+        passed(&|outcome| outcome.features.experimental && !outcome.features.native_histograms),
     )
 }

@@ -2,21 +2,21 @@
 
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promqltest::{Command, parse_script};
+use tricord_promqltest::{ScriptCommand, parse_script};
 
 use crate::cases;
 
 #[test]
 #[cfg_attr(
     not(upstream_cases),
-    ignore = "needs the cases of Prometheus: see PROMQLTEST_DIR in CONTRIBUTING.md"
+    ignore = "needs the Prometheus test scripts; see PROMQLTEST_DIR in CONTRIBUTING.md"
 )]
 fn upstream_cases_parse_and_print_losslessly() {
     let options = ParserOptions::default();
     let (mut parsed, mut compared) = (0, 0);
-    for (name, text) in cases::upstream() {
+    for (name, text) in cases::upstream_scripts() {
         for command in parse_script(&text).unwrap_or_else(|error| panic!("{name}: {error}")) {
-            let Command::Eval(eval) = command else { continue };
+            let ScriptCommand::Eval(eval) = command else { continue };
             let query = eval.query;
             let expr = match parse(&query, &options) {
                 Ok(expr) => expr,
@@ -28,7 +28,7 @@ fn upstream_cases_parse_and_print_losslessly() {
             assert_eq!(parse(&printed, &options).as_ref(), Ok(&expr), "{query}\n{printed}");
             let pretty = tricord_promql::format::pretty(&expr);
             assert_eq!(parse(&pretty, &options).as_ref(), Ok(&expr), "{query}\n{pretty}");
-            compared += usize::from(agrees_with_peer(&query, &expr));
+            compared += usize::from(compare_with_reference(&query, &expr));
         }
     }
     println!("{parsed} upstream queries parsed, {compared} compared with promql-parser");
@@ -38,11 +38,11 @@ fn upstream_cases_parse_and_print_losslessly() {
 /// Asserts that both parsers produce the same tree. Returns `false` if `promql-parser` cannot parse the
 /// query.
 #[track_caller]
-fn agrees_with_peer(query: &str, expr: &Expr) -> bool {
-    let Ok(theirs) = promql_parser::parser::parse(query) else { return false };
+fn compare_with_reference(query: &str, expr: &Expr) -> bool {
+    let Ok(reference) = promql_parser::parser::parse(query) else { return false };
     // `promql-parser` prints some floats and matchers differently, so let it print both sides of the
     // comparison.
     let Ok(printed) = promql_parser::parser::parse(&expr.to_string()) else { return false };
-    assert_eq!(printed.to_string(), theirs.to_string(), "{query}");
+    assert_eq!(printed.to_string(), reference.to_string(), "{query}");
     true
 }

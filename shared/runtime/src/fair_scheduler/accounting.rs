@@ -26,7 +26,7 @@ pub(super) struct CpuUsage {
     pub(super) cpu_s: f64,
     /// `cpu_s` with long work weighted.
     weighted_s: f64,
-    at: Instant,
+    updated_at: Instant,
     /// Thread permits for this tenant's work while it is throttled. They are per tenant, so that the backlog
     /// of a previously throttled tenant does not delay this one.
     pub(super) permits: Arc<Semaphore>,
@@ -34,11 +34,11 @@ pub(super) struct CpuUsage {
 
 impl CpuUsage {
     fn decay(&self, now: Instant) -> f64 {
-        (-now.saturating_duration_since(self.at).as_secs_f64() / HALF_LIFE_S).exp2()
+        (-now.saturating_duration_since(self.updated_at).as_secs_f64() / HALF_LIFE_S).exp2()
     }
 
     fn is_active(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.at) < ACTIVE_TTL
+        now.saturating_duration_since(self.updated_at) < ACTIVE_TTL
     }
 }
 
@@ -61,13 +61,13 @@ impl CpuAccounting {
         let usage = self.tenants.entry(Arc::clone(tenant)).or_insert_with(|| CpuUsage {
             cpu_s: 0.0,
             weighted_s: 0.0,
-            at: now,
+            updated_at: now,
             permits: Arc::new(Semaphore::new(self.low_priority_threads)),
         });
         let (decay, cpu_s) = (usage.decay(now), cpu.as_secs_f64());
         usage.cpu_s = usage.cpu_s * decay + cpu_s;
         usage.weighted_s = usage.weighted_s * decay + cpu_s + long.as_secs_f64() * (LONG_WORK_WEIGHT - 1.0);
-        usage.at = now;
+        usage.updated_at = now;
     }
 
     /// Returns the tenant's usage if other tenants are active and it exceeds theirs combined.
@@ -75,12 +75,13 @@ impl CpuAccounting {
         if self.tenants.len() < 2 {
             return None;
         }
-        let own =
-            self.tenants.get(tenant).filter(|own| own.cpu_s * own.decay(now) >= THROTTLE_THRESHOLD_CPU_S)?;
+        let tenant_usage = self.tenants.get(tenant).filter(|tenant_usage| {
+            tenant_usage.cpu_s * tenant_usage.decay(now) >= THROTTLE_THRESHOLD_CPU_S
+        })?;
         let weighted = |usage: &CpuUsage| usage.weighted_s * usage.decay(now);
         let others = self.tenants.iter().filter(|(name, usage)| &***name != tenant && usage.is_active(now));
-        let others = others.map(|(_, usage)| weighted(usage)).reduce(|sum, one| sum + one)?;
-        (weighted(own) > others).then_some(own)
+        let others = others.map(|(_, usage)| weighted(usage)).reduce(|sum, cpu_s| sum + cpu_s)?;
+        (weighted(tenant_usage) > others).then_some(tenant_usage)
     }
 
     pub(super) fn is_throttled(&self, tenant: &str, now: Instant) -> bool {
@@ -93,30 +94,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_heaviest_tenant_is_throttled_while_others_are_active() {
-        let (mut account, start) = (CpuAccounting::new(1), Instant::now());
-        let [greedy, other]: [Arc<str>; 2] = ["greedy".into(), "other".into()];
+    fn throttles_dominant_tenant_while_others_are_active() {
+        let (mut accounting, start) = (CpuAccounting::new(1), Instant::now());
+        let [heavy, other]: [Arc<str>; 2] = ["greedy".into(), "other".into()];
         let later = |seconds| start + Duration::from_secs(seconds);
-        account.add(&greedy, Duration::from_secs(20), Duration::ZERO, start);
-        assert!(!account.is_throttled("greedy", start), "nobody else is there");
-        account.add(&other, Duration::from_millis(5), Duration::ZERO, later(1));
-        assert!(account.is_throttled("greedy", later(1)) && !account.is_throttled("other", later(1)));
-        assert!(!account.is_throttled("greedy", later(40)), "that was long ago");
-        account.add(&greedy, Duration::from_secs(20), Duration::ZERO, later(70));
-        assert!(!account.is_throttled("greedy", later(70)), "the other one has gone");
+        accounting.add(&heavy, Duration::from_secs(20), Duration::ZERO, start);
+        assert!(!accounting.is_throttled("greedy", start), "no other tenant is active");
+        accounting.add(&other, Duration::from_millis(5), Duration::ZERO, later(1));
+        assert!(accounting.is_throttled("greedy", later(1)) && !accounting.is_throttled("other", later(1)));
+        assert!(!accounting.is_throttled("greedy", later(40)), "the usage has decayed");
+        accounting.add(&heavy, Duration::from_secs(20), Duration::ZERO, later(70));
+        assert!(!accounting.is_throttled("greedy", later(70)), "the other tenant is no longer active");
     }
 
     #[test]
     fn many_short_queries_do_not_get_a_tenant_throttled() {
-        let (mut account, start) = (CpuAccounting::new(1), Instant::now());
+        let (mut accounting, start) = (CpuAccounting::new(1), Instant::now());
         let [flood, panels]: [Arc<str>; 2] = ["flood".into(), "panels".into()];
         for second in 0..60 {
             let now = start + Duration::from_secs(second);
-            account.add(&flood, Duration::from_millis(400), Duration::from_millis(350), now);
-            account.add(&panels, Duration::from_millis(1_500), Duration::ZERO, now);
-            assert!(!account.is_throttled("panels", now), "after {second} s");
+            accounting.add(&flood, Duration::from_millis(400), Duration::from_millis(350), now);
+            accounting.add(&panels, Duration::from_millis(1_500), Duration::ZERO, now);
+            assert!(!accounting.is_throttled("panels", now), "after {second} s");
         }
-        assert!(account.is_throttled("flood", start + Duration::from_secs(59)));
-        assert!(!Arc::ptr_eq(&account.tenants[&flood].permits, &account.tenants[&panels].permits));
+        assert!(accounting.is_throttled("flood", start + Duration::from_secs(59)));
+        assert!(!Arc::ptr_eq(&accounting.tenants[&flood].permits, &accounting.tenants[&panels].permits));
     }
 }

@@ -26,7 +26,8 @@ impl FairScheduler {
     /// activity must not get the only real tenant throttled.
     #[must_use]
     pub fn context(&self, tenant: &str) -> Option<TenantContext> {
-        (tenant != Tenant::OWN).then(|| TenantContext { name: tenant.into(), scheduler: self.clone() })
+        (tenant != Tenant::SELF_MONITORING)
+            .then(|| TenantContext { name: tenant.into(), scheduler: self.clone() })
     }
 }
 

@@ -58,26 +58,26 @@ impl PriorityGate {
 
     /// Returns whether other work has priority. `caller_count` is 1 if the caller has entered the gate, else
     /// 0.
-    pub(super) fn is_contended(&self, own: usize) -> bool {
-        self.priority_threads.load(Ordering::Acquire) > own
+    pub(super) fn is_contended(&self, caller_count: usize) -> bool {
+        self.priority_threads.load(Ordering::Acquire) > caller_count
             || self.writes.load(Ordering::Relaxed) >= self.write_threshold
     }
 
     /// Adds run time to the pause credit and returns the new credit.
-    pub(super) fn add_credit(&self, worked: Duration) -> Duration {
+    pub(super) fn add_credit(&self, run_time: Duration) -> Duration {
         let mut credit = self.pause_credit.lock();
-        *credit = (*credit + worked).min(MAX_PAUSE_CREDIT);
+        *credit = (*credit + run_time).min(MAX_PAUSE_CREDIT);
         *credit
     }
 
     /// Pauses a throttled thread that has run for `run_time` while other work has priority.
-    pub(super) fn pause_for_others(&self, worked: Duration) {
-        self.pause_while(worked.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE), || self.is_contended(0));
+    pub(super) fn pause_for_others(&self, run_time: Duration) {
+        self.pause_while(run_time.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE), || self.is_contended(0));
     }
 
     /// Pauses a throttled thread while only writes have priority, as far as the pause credit allows.
-    pub(super) fn pause_for_writes(&self, worked: Duration) {
-        let (limit, start) = (self.add_credit(worked), Instant::now());
+    pub(super) fn pause_for_writes(&self, run_time: Duration) {
+        let (limit, start) = (self.add_credit(run_time), Instant::now());
         if limit >= MIN_TIME_SLICE {
             self.pause_while(limit, || !self.has_priority_threads() && self.is_contended(0));
             let mut credit = self.pause_credit.lock();

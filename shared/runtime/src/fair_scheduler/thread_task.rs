@@ -78,13 +78,13 @@ impl ThreadTask {
         if !is_contended {
             return;
         }
-        let worked = thread_cpu_time().saturating_sub(self.resumed_cpu);
+        let run_time = thread_cpu_time().saturating_sub(self.resumed_cpu);
         if self.is_throttled && !self.gate().has_priority_threads() {
-            self.gate().pause_for_writes(worked);
-        } else if worked < MIN_TIME_SLICE {
+            self.gate().pause_for_writes(run_time);
+        } else if run_time < MIN_TIME_SLICE {
             return;
         } else if self.is_throttled {
-            self.gate().pause_for_others(worked);
+            self.gate().pause_for_others(run_time);
         } else if self.charge() {
             self.is_throttled = true;
             self.gate().leave();
@@ -221,22 +221,22 @@ mod tests {
         let scheduler = FairScheduler::new();
         let (begin, begun) = std::sync::mpsc::channel();
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        let modest = scheduler.context("modest");
+        let unthrottled = scheduler.context("modest");
         let other = std::thread::spawn(move || {
-            run_on_thread(modest, false, || {
+            run_on_thread(unthrottled, false, || {
                 let _ = begin.send(());
                 let _ = ended.recv();
             });
         });
         begun.recv().unwrap();
-        let (worked, passed) = run_on_thread(scheduler.context("busy"), true, || {
-            let (began, before) = (Instant::now(), thread_cpu_time());
-            while began.elapsed() < Duration::from_millis(200) {
+        let (run_time, elapsed) = run_on_thread(scheduler.context("busy"), true, || {
+            let (start_time, start_cpu) = (Instant::now(), thread_cpu_time());
+            while start_time.elapsed() < Duration::from_millis(200) {
                 yield_if_throttled();
             }
-            (thread_cpu_time() - before, began.elapsed())
+            (thread_cpu_time() - start_cpu, start_time.elapsed())
         });
-        assert!(worked < passed / 2, "{worked:?} of {passed:?}");
+        assert!(run_time < elapsed / 2, "{run_time:?} of {elapsed:?}");
         drop(end);
         other.join().unwrap();
     }

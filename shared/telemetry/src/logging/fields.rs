@@ -10,13 +10,13 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 /// Produces the same output as [`DefaultFields`], but faster if all values are strings that need no escaping.
 #[derive(Debug, Default)]
-pub(super) struct Fields(DefaultFields);
+pub(super) struct FieldFormatter(DefaultFields);
 
-impl<'w> FormatFields<'w> for Fields {
+impl<'w> FormatFields<'w> for FieldFormatter {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut plain = Plain((!writer.has_ansi_escapes()).then(|| String::with_capacity(256)));
-        fields.record(&mut plain);
-        match plain.0 {
+        let mut visitor = FastPathVisitor((!writer.has_ansi_escapes()).then(|| String::with_capacity(256)));
+        fields.record(&mut visitor);
+        match visitor.0 {
             Some(text) => writer.write_str(&text),
             None => self.0.format_fields(writer, fields),
         }
@@ -24,9 +24,9 @@ impl<'w> FormatFields<'w> for Fields {
 }
 
 /// The output so far, or `None` after a field that the fast path cannot format.
-struct Plain(Option<String>);
+struct FastPathVisitor(Option<String>);
 
-impl Visit for Plain {
+impl Visit for FastPathVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
         let name = field.name();
         let is_plain = value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\'))
@@ -55,9 +55,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Lines(Arc<Mutex<Vec<u8>>>);
+    struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Lines {
+    impl io::Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().write(bytes)
         }
@@ -67,8 +67,9 @@ mod tests {
         }
     }
 
-    fn logged(fields: impl for<'w> FormatFields<'w> + Send + Sync + 'static) -> String {
-        let (lines, log) = (Lines::default(), tracing_subscriber::fmt().without_time().with_ansi(false));
+    fn capture_log(fields: impl for<'w> FormatFields<'w> + Send + Sync + 'static) -> String {
+        let (lines, log) =
+            (CapturedOutput::default(), tracing_subscriber::fmt().without_time().with_ansi(false));
         let writer = lines.clone();
         tracing::subscriber::with_default(
             log.fmt_fields(fields).with_writer(move || writer.clone()).finish(),
@@ -84,9 +85,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_the_library() {
-        let own = logged(Fields::default());
-        assert!(own.contains(r#"http{http.route="/a" tenant="it's {plain}"}"#), "{own}");
-        assert_eq!(own, logged(DefaultFields::new()));
+    fn output_matches_default_formatter() {
+        let output = capture_log(FieldFormatter::default());
+        assert!(output.contains(r#"http{http.route="/a" tenant="it's {plain}"}"#), "{output}");
+        assert_eq!(output, capture_log(DefaultFields::new()));
     }
 }

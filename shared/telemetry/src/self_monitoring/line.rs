@@ -20,31 +20,31 @@ use tricord_runtime::Metrics;
 
 use super::span::is_request;
 use super::span::{TraceContext, now_ns};
-use super::{TENANT, text_attribute};
+use super::{TENANT, string_attribute};
 
 /// The memory limit for buffered lines. It applies in addition to the limit on their number.
-const MAX_BYTES: usize = 8 << 20;
+const MAX_BUFFER_BYTES: usize = 8 << 20;
 /// The approximate sizes of a record and of an attribute, without their strings.
 const RECORD_BYTES: usize = 256;
 const ATTRIBUTE_BYTES: usize = 96;
 
 tokio::task_local! {
     /// Set while self-monitoring data is being written.
-    static QUIET: ();
+    static SUPPRESS_COLLECTION: ();
 }
 
 /// Runs `work` so that its log lines go only to stderr.
 pub(super) async fn without_self_logging<T>(work: impl Future<Output = T>) -> T {
-    QUIET.scope((), work).await
+    SUPPRESS_COLLECTION.scope((), work).await
 }
 
 /// Buffer of log lines for the sink. When it is full, new lines are dropped and counted, so logging never
 /// blocks.
 #[derive(Clone)]
-pub struct LineBuffer(Arc<Buffer>);
+pub struct LineBuffer(Arc<LineBufferInner>);
 
-struct Buffer {
-    waiting: Mutex<PendingLines>,
+struct LineBufferInner {
+    pending: Mutex<PendingLines>,
     capacity: usize,
     dropped: Counter,
     collected: Counter,
@@ -56,7 +56,7 @@ struct PendingLines {
     lines: VecDeque<(LogRecord, usize)>,
     bytes: usize,
     /// The number of oldest lines that are being written.
-    handed_out: usize,
+    in_flight: usize,
 }
 
 impl LineBuffer {
@@ -65,37 +65,38 @@ impl LineBuffer {
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
         let dropped = metrics.counter(
             "tricord_own_log_lines_dropped_total",
-            "Own log lines dropped because the buffer was full",
+            "Self-monitoring log lines dropped because the buffer was full",
         );
-        let collected = metrics.counter("tricord_own_log_lines_total", "Own log lines collected");
-        Self(Arc::new(Buffer { waiting: Mutex::default(), capacity, dropped, collected }))
+        let collected =
+            metrics.counter("tricord_own_log_lines_total", "Log lines collected for self-monitoring");
+        Self(Arc::new(LineBufferInner { pending: Mutex::default(), capacity, dropped, collected }))
     }
 
     /// Returns copies of the oldest lines. It returns the same lines until [`Self::mark_written`] is called,
     /// because data nodes recognize a retry only if the request is identical.
     pub(super) fn oldest(&self, limit: usize) -> Vec<LogRecord> {
-        let mut waiting = self.0.waiting.lock();
-        if waiting.handed_out == 0 {
-            waiting.handed_out = limit.min(waiting.lines.len());
+        let mut pending = self.0.pending.lock();
+        if pending.in_flight == 0 {
+            pending.in_flight = limit.min(pending.lines.len());
         }
-        waiting.lines.iter().take(waiting.handed_out).map(|(line, _)| line.clone()).collect()
+        pending.lines.iter().take(pending.in_flight).map(|(line, _)| line.clone()).collect()
     }
 
     /// Removes the lines that [`Self::oldest`] returned.
-    pub(super) fn written(&self) {
-        let mut waiting = self.0.waiting.lock();
-        let count = std::mem::take(&mut waiting.handed_out);
-        let freed: usize = waiting.lines.drain(..count).map(|(_, bytes)| bytes).sum();
-        waiting.bytes -= freed;
+    pub(super) fn mark_written(&self) {
+        let mut pending = self.0.pending.lock();
+        let count = std::mem::take(&mut pending.in_flight);
+        let freed: usize = pending.lines.drain(..count).map(|(_, bytes)| bytes).sum();
+        pending.bytes -= freed;
     }
 
     pub(super) fn push(&self, line: LogRecord, bytes: usize) {
-        let mut waiting = self.0.waiting.lock();
-        if waiting.lines.len() >= self.0.capacity || waiting.bytes + bytes > MAX_BYTES {
+        let mut pending = self.0.pending.lock();
+        if pending.lines.len() >= self.0.capacity || pending.bytes + bytes > MAX_BUFFER_BYTES {
             self.0.dropped.inc();
         } else {
-            waiting.bytes += bytes;
-            waiting.lines.push_back((line, bytes));
+            pending.bytes += bytes;
+            pending.lines.push_back((line, bytes));
             self.0.collected.inc();
         }
     }
@@ -119,48 +120,48 @@ impl LineLayer {
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        if QUIET.try_with(|()| ()).is_ok() {
+        if SUPPRESS_COLLECTION.try_with(|()| ()).is_ok() {
             return;
         }
         let mut spans = context.event_scope(event).into_iter().flatten();
-        let place = spans.find_map(|span| span.extensions().get::<TraceContext>().copied());
-        let is_known_work = match place {
-            Some(place) if place.muted => return,
-            place => place.is_some(),
+        let trace_context = spans.find_map(|span| span.extensions().get::<TraceContext>().copied());
+        let is_in_request = match trace_context {
+            Some(trace_context) if trace_context.muted => return,
+            trace_context => trace_context.is_some(),
         };
         // Connections and background tasks log every message at these levels without naming a tenant. Such a
         // message may have carried self-monitoring lines, so collecting the event could cause a feedback
         // loop.
-        if *event.metadata().level() > Level::INFO && !is_known_work {
+        if *event.metadata().level() > Level::INFO && !is_in_request {
             return;
         }
-        let mut fields = Fields::default();
+        let mut fields = EventFields::default();
         event.record(&mut fields);
-        if !fields.tenant_is_own {
-            let bytes = fields.bytes();
-            self.0.push(fields.record(event.metadata(), place), bytes);
+        if !fields.is_self_monitoring_tenant {
+            let bytes = fields.estimated_bytes();
+            self.0.push(fields.into_record(event.metadata(), trace_context), bytes);
         }
     }
 }
 
 /// The recorded fields of an event.
 #[derive(Default)]
-struct Fields {
+struct EventFields {
     message: String,
     /// The fields after the message, formatted as on stderr so that the same search finds the line in both.
-    shown: String,
+    formatted: String,
     /// The original target of an event from the `log` crate.
     target: Option<String>,
-    tenant_is_own: bool,
+    is_self_monitoring_tenant: bool,
     attributes: Vec<KeyValue>,
 }
 
-impl Fields {
-    fn record(mut self, metadata: &Metadata<'_>, place: Option<TraceContext>) -> LogRecord {
+impl EventFields {
+    fn into_record(mut self, metadata: &Metadata<'_>, trace_context: Option<TraceContext>) -> LogRecord {
         let (number, name) = severity(*metadata.level());
-        self.message.push_str(&self.shown);
+        self.message.push_str(&self.formatted);
         let target = self.target.as_deref().unwrap_or(metadata.target());
-        self.attributes.push(text_attribute("target", target));
+        self.attributes.push(string_attribute("target", target));
         let time = now_ns();
         LogRecord {
             time_unix_nano: time,
@@ -169,41 +170,41 @@ impl Fields {
             severity_text: name.to_owned(),
             body: Some(AnyValue { value: Some(any_value::Value::StringValue(self.message)) }),
             attributes: self.attributes,
-            trace_id: place.map(|place| place.trace_id.to_vec()).unwrap_or_default(),
-            span_id: place.map(|place| place.span_id.to_vec()).unwrap_or_default(),
+            trace_id: trace_context.map(|trace_context| trace_context.trace_id.to_vec()).unwrap_or_default(),
+            span_id: trace_context.map(|trace_context| trace_context.span_id.to_vec()).unwrap_or_default(),
             ..LogRecord::default()
         }
     }
 
-    fn text(&mut self, field: &Field, value: String) {
+    fn add_string(&mut self, field: &Field, value: String) {
         match field.name() {
             "message" => self.message = value,
             "log.target" => self.target = Some(value),
             // Skips the source location in a library.
             name if name.starts_with("log.") => {}
             name => {
-                self.tenant_is_own |= name == "tenant" && value == TENANT;
-                self.attribute(field, any_value::Value::StringValue(value));
+                self.is_self_monitoring_tenant |= name == "tenant" && value == TENANT;
+                self.add_attribute(field, any_value::Value::StringValue(value));
             }
         }
     }
 
-    fn show(&mut self, field: &Field, value: &dyn fmt::Debug) {
+    fn append_formatted(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() != "message" && !field.name().starts_with("log.") {
             // Writing to a `String` cannot fail.
-            let _ = write!(self.shown, " {}={value:?}", field.name());
+            let _ = write!(self.formatted, " {}={value:?}", field.name());
         }
     }
 
-    fn attribute(&mut self, field: &Field, value: any_value::Value) {
+    fn add_attribute(&mut self, field: &Field, value: any_value::Value) {
         let value = Some(AnyValue { value: Some(value) });
         self.attributes.push(KeyValue { key: field.name().to_owned(), value, ..KeyValue::default() });
     }
 
     /// Returns the approximate size of the record in bytes.
-    fn bytes(&self) -> usize {
+    fn estimated_bytes(&self) -> usize {
         // The attributes repeat the strings in `formatted`, so its length is counted twice.
-        RECORD_BYTES + self.message.len() + 2 * self.shown.len() + self.attributes.len() * ATTRIBUTE_BYTES
+        RECORD_BYTES + self.message.len() + 2 * self.formatted.len() + self.attributes.len() * ATTRIBUTE_BYTES
     }
 }
 
@@ -217,39 +218,39 @@ fn severity(level: Level) -> (SeverityNumber, &'static str) {
     }
 }
 
-impl Visit for Fields {
+impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.show(field, &value);
-        self.text(field, value.to_owned());
+        self.append_formatted(field, &value);
+        self.add_string(field, value.to_owned());
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
-        self.show(field, &format_args!("{text}"));
-        self.text(field, text);
+        self.append_formatted(field, &format_args!("{text}"));
+        self.add_string(field, text);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.show(field, &value);
-        self.attribute(field, any_value::Value::IntValue(value));
+        self.append_formatted(field, &value);
+        self.add_attribute(field, any_value::Value::IntValue(value));
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.show(field, &value);
+        self.append_formatted(field, &value);
         match i64::try_from(value) {
-            Ok(value) => self.attribute(field, any_value::Value::IntValue(value)),
-            Err(_) => self.text(field, value.to_string()),
+            Ok(value) => self.add_attribute(field, any_value::Value::IntValue(value)),
+            Err(_) => self.add_string(field, value.to_string()),
         }
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.show(field, &value);
-        self.attribute(field, any_value::Value::DoubleValue(value));
+        self.append_formatted(field, &value);
+        self.add_attribute(field, any_value::Value::DoubleValue(value));
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.show(field, &value);
-        self.attribute(field, any_value::Value::BoolValue(value));
+        self.append_formatted(field, &value);
+        self.add_attribute(field, any_value::Value::BoolValue(value));
     }
 }
 
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_its_fields_and_its_trace() {
+    fn record_has_fields_and_trace_context() {
         let (lines, _) = collect("warn", 10, || {
             // The log filter excludes the span, but the line is still associated with it.
             let _span = info_span!(target: TARGET, "http", tenant = "shop").entered();
@@ -297,16 +298,19 @@ mod tests {
             (text(line.body.as_ref()).as_str(), line.severity_text.as_str()),
             ("it is slow error=no answer shards=3", "WARN")
         );
-        let of =
+        let attribute =
             |key: &str| text(line.attributes.iter().find(|pair| pair.key == key).unwrap().value.as_ref());
-        assert_eq!((of("error").as_str(), of("target").as_str()), ("no answer", "tricord_proxy"));
-        assert_eq!(of("shards"), "Some(IntValue(3))");
+        assert_eq!(
+            (attribute("error").as_str(), attribute("target").as_str()),
+            ("no answer", "tricord_proxy")
+        );
+        assert_eq!(attribute("shards"), "Some(IntValue(3))");
         assert_eq!((line.trace_id.len(), line.span_id.len()), (16, 8));
         assert!(line.time_unix_nano > 0);
     }
 
     #[test]
-    fn what_keeping_lines_causes_is_not_kept() {
+    fn skips_lines_caused_by_self_monitoring() {
         let (lines, _) = collect("trace", 10, || {
             info_span!(target: TARGET, "write", tenant = TENANT).in_scope(|| {
                 error!("in work for the own tenant");
@@ -323,28 +327,28 @@ mod tests {
     }
 
     #[test]
-    fn a_full_buffer_drops_the_newest() {
+    fn full_buffer_drops_newest_lines() {
         let (lines, metrics) = collect("info", 2, || (0..5).for_each(|number| info!("{number}")));
         assert_eq!(messages(&lines), ["0", "1"]);
         assert!(metrics.contains("tricord_own_log_lines_dropped_total 3"), "{metrics}");
         let (lines, _) = collect("info", 10, || {
-            info!("{}", "x".repeat(MAX_BYTES));
+            info!("{}", "x".repeat(MAX_BUFFER_BYTES));
             info!("short");
         });
         assert_eq!(messages(&lines), ["short"]);
     }
 
     #[test]
-    fn lines_stay_until_they_are_written() {
+    fn keeps_lines_until_marked_written() {
         let buffer = LineBuffer::new(5, &Metrics::new());
         (0..4).for_each(|_| buffer.push(LogRecord::default(), 10));
         assert_eq!(buffer.oldest(3).len(), 3);
         buffer.push(LogRecord::default(), 10);
-        assert_eq!(buffer.oldest(9).len(), 3, "the same ones");
-        buffer.written();
-        assert_eq!((buffer.oldest(9).len(), buffer.0.waiting.lock().bytes), (2, 20));
-        buffer.written();
-        buffer.written();
+        assert_eq!(buffer.oldest(9).len(), 3, "a retry must return the same lines");
+        buffer.mark_written();
+        assert_eq!((buffer.oldest(9).len(), buffer.0.pending.lock().bytes), (2, 20));
+        buffer.mark_written();
+        buffer.mark_written();
         assert!(buffer.oldest(9).is_empty());
     }
 }

@@ -24,9 +24,9 @@ use super::{TARGET, TENANT};
 
 /// Buffer of finished spans for the sink. When it is full, new spans are dropped and counted.
 #[derive(Clone)]
-pub struct SpanBuffer(Arc<Buffer>);
+pub struct SpanBuffer(Arc<SpanBufferInner>);
 
-struct Buffer {
+struct SpanBufferInner {
     spans: Mutex<VecDeque<Span>>,
     capacity: usize,
     dropped: Counter,
@@ -37,10 +37,12 @@ impl SpanBuffer {
     /// Creates a buffer for `capacity` spans.
     #[must_use]
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
-        let dropped = metrics
-            .counter("tricord_own_spans_dropped_total", "Own spans dropped because the buffer was full");
-        let collected = metrics.counter("tricord_own_spans_total", "Own spans collected");
-        Self(Arc::new(Buffer { spans: Mutex::default(), capacity, dropped, collected }))
+        let dropped = metrics.counter(
+            "tricord_own_spans_dropped_total",
+            "Self-monitoring spans dropped because the buffer was full",
+        );
+        let collected = metrics.counter("tricord_own_spans_total", "Spans collected for self-monitoring");
+        Self(Arc::new(SpanBufferInner { spans: Mutex::default(), capacity, dropped, collected }))
     }
 
     /// Removes and returns up to `limit` spans, oldest first.
@@ -94,12 +96,12 @@ fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
     Some((parse_id(trace)?, parse_id(span)?, flags & 1 == 1))
 }
 
-static IS_COLLECTED: AtomicBool = AtomicBool::new(false);
+static IS_COLLECTING: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether this process collects spans for self-monitoring.
 #[must_use]
 pub fn is_collecting_spans() -> bool {
-    IS_COLLECTED.load(Ordering::Relaxed)
+    IS_COLLECTING.load(Ordering::Relaxed)
 }
 
 fn current_context() -> Option<TraceContext> {
@@ -152,7 +154,7 @@ impl SpanLayer {
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
-        IS_COLLECTED.store(true, Ordering::Relaxed);
+        IS_COLLECTING.store(true, Ordering::Relaxed);
         Self(buffer).with_filter(filter_fn(is_request as fn(&Metadata<'_>) -> bool))
     }
 }
@@ -160,25 +162,25 @@ impl SpanLayer {
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
-        let mut fields = Fields::default();
+        let mut fields = SpanFields::default();
         attributes.record(&mut fields);
-        let above = span.parent().and_then(|parent| {
+        let ancestor = span.parent().and_then(|parent| {
             parent.scope().find_map(|span| span.extensions().get::<TraceContext>().copied())
         });
         let remote = parse_traceparent(&fields.traceparent);
-        let (trace_id, parent_id, muted_above) = match (above, remote) {
-            (Some(above), _) => (above.trace_id, above.span_id.to_vec(), above.muted),
+        let (trace_id, parent_id, is_parent_muted) = match (ancestor, remote) {
+            (Some(ancestor), _) => (ancestor.trace_id, ancestor.span_id.to_vec(), ancestor.muted),
             (None, Some((trace_id, parent_id, _))) => (trace_id, parent_id.to_vec(), false),
             (None, None) => (rand::random(), Vec::new(), false),
         };
-        let muted = muted_above || fields.tenant_is_own;
-        let place = TraceContext { trace_id, span_id: rand::random(), muted };
+        let muted = is_parent_muted || fields.is_self_monitoring_tenant;
+        let trace_context = TraceContext { trace_id, span_id: rand::random(), muted };
         let mut extensions = span.extensions_mut();
-        extensions.insert(place);
+        extensions.insert(trace_context);
         if !muted {
             let started = Span {
                 trace_id: trace_id.to_vec(),
-                span_id: place.span_id.to_vec(),
+                span_id: trace_context.span_id.to_vec(),
                 parent_span_id: parent_id,
                 name: span.name().to_owned(),
                 kind: SpanKind::Internal as i32,
@@ -193,12 +195,12 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLayer {
         let Some(span) = context.span(id) else { return };
         let mut extensions = span.extensions_mut();
         let Some(started) = extensions.remove::<Span>() else { return };
-        let mut fields = Fields::default();
+        let mut fields = SpanFields::default();
         values.record(&mut fields);
-        if fields.tenant_is_own {
+        if fields.is_self_monitoring_tenant {
             // The tenant was recorded after the span started. Discard the span and mute its descendants.
-            if let Some(place) = extensions.get_mut::<TraceContext>() {
-                place.muted = true;
+            if let Some(trace_context) = extensions.get_mut::<TraceContext>() {
+                trace_context.muted = true;
             }
             return;
         }
@@ -216,9 +218,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLayer {
 
 /// The recorded fields of a span.
 #[derive(Default)]
-struct Fields {
+struct SpanFields {
     traceparent: String,
-    tenant_is_own: bool,
+    is_self_monitoring_tenant: bool,
     name: Option<String>,
     kind: Option<SpanKind>,
     failed: bool,
@@ -226,7 +228,7 @@ struct Fields {
     attributes: Vec<KeyValue>,
 }
 
-impl Fields {
+impl SpanFields {
     fn apply(self, mut span: Span) -> Span {
         span.name = self.name.unwrap_or(span.name);
         span.kind = self.kind.map_or(span.kind, |kind| kind as i32);
@@ -238,12 +240,12 @@ impl Fields {
         span
     }
 
-    fn attribute(&mut self, field: &Field, value: any_value::Value) {
+    fn add_attribute(&mut self, field: &Field, value: any_value::Value) {
         let value = Some(AnyValue { value: Some(value) });
         self.attributes.push(KeyValue { key: field.name().to_owned(), value, ..KeyValue::default() });
     }
 
-    fn text(&mut self, field: &Field, value: &str) {
+    fn add_string(&mut self, field: &Field, value: &str) {
         match field.name() {
             "traceparent" => value.clone_into(&mut self.traceparent),
             "otel.name" => self.name = Some(value.to_owned()),
@@ -259,37 +261,37 @@ impl Fields {
                 }
             }
             "tenant" => {
-                self.tenant_is_own = value == TENANT;
-                self.attribute(field, any_value::Value::StringValue(value.to_owned()));
+                self.is_self_monitoring_tenant = value == TENANT;
+                self.add_attribute(field, any_value::Value::StringValue(value.to_owned()));
             }
-            _ => self.attribute(field, any_value::Value::StringValue(value.to_owned())),
+            _ => self.add_attribute(field, any_value::Value::StringValue(value.to_owned())),
         }
     }
 }
 
-impl Visit for Fields {
+impl Visit for SpanFields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.text(field, value);
+        self.add_string(field, value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.text(field, &format!("{value:?}"));
+        self.add_string(field, &format!("{value:?}"));
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.attribute(field, any_value::Value::IntValue(value));
+        self.add_attribute(field, any_value::Value::IntValue(value));
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.attribute(field, any_value::Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)));
+        self.add_attribute(field, any_value::Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)));
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.attribute(field, any_value::Value::DoubleValue(value));
+        self.add_attribute(field, any_value::Value::DoubleValue(value));
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.attribute(field, any_value::Value::BoolValue(value));
+        self.add_attribute(field, any_value::Value::BoolValue(value));
     }
 }
 
@@ -308,16 +310,16 @@ mod tests {
     }
 
     #[test]
-    fn continues_the_callers_trace_and_nests() {
+    fn continues_remote_trace_and_nests_spans() {
         let caller = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        let mut handed_on = String::new();
+        let mut propagated = String::new();
         let spans = collect(|| {
             let outer = info_span!(target: TARGET, "http", traceparent = caller, otel.kind = "server", otel.name = "GET /x",
                 status = tracing::field::Empty, otel.status = tracing::field::Empty);
             outer.in_scope(|| {
                 info_span!("of another target").in_scope(|| {
                     let _inner = info_span!(target: TARGET, "plan", series = 3_u64).entered();
-                    handed_on = current_traceparent();
+                    propagated = current_traceparent();
                 });
             });
             outer.record("status", 503_u64);
@@ -332,14 +334,14 @@ mod tests {
         assert_eq!(inner.parent_span_id, outer.span_id);
         assert_eq!(inner.trace_id, outer.trace_id);
         assert_eq!(
-            handed_on,
+            propagated,
             format!("00-{}-{}-01", hex::encode(&inner.trace_id), hex::encode(&inner.span_id))
         );
         assert!(outer.end_time_unix_nano >= inner.end_time_unix_nano);
     }
 
     #[test]
-    fn own_tenant_makes_no_spans() {
+    fn skips_spans_of_self_monitoring_tenant() {
         let spans = collect(|| {
             let outer = info_span!(target: TARGET, "write", tenant = TENANT).entered();
             let _inner = info_span!(target: TARGET, "forward").entered();
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_malformed_contexts() {
+    fn rejects_malformed_traceparent() {
         for text in
             ["", "00-0-0-01", "ff-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "00-ü", "-", "00---"]
         {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use crate::budget::TextBuilder;
 use crate::dialect::Dialect;
 use crate::print;
-use crate::text::characters;
+use crate::text::to_str_lossy;
 use crate::value::Value;
 
 /// Go's basic kinds. All integer types are comparable with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Basic {
+enum BasicKind {
     Bool,
     Int,
     Float,
@@ -19,38 +19,38 @@ enum Basic {
 }
 
 #[inline]
-fn basic(value: &Value<'_>) -> Option<Basic> {
+fn basic_kind(value: &Value<'_>) -> Option<BasicKind> {
     match value {
-        Value::Bool(_) => Some(Basic::Bool),
-        Value::Int(..) => Some(Basic::Int),
-        Value::Float(_) => Some(Basic::Float),
-        Value::Text(_) | Value::Html(_) => Some(Basic::Text),
+        Value::Bool(_) => Some(BasicKind::Bool),
+        Value::Int(..) => Some(BasicKind::Int),
+        Value::Float(_) => Some(BasicKind::Float),
+        Value::Text(_) | Value::Html(_) => Some(BasicKind::Text),
         _ => None,
     }
 }
 
-fn incompatible(left: &Value<'_>, right: &Value<'_>) -> String {
+fn incompatible_types_error(left: &Value<'_>, right: &Value<'_>) -> String {
     format!("incompatible types for comparison: {} and {}", left.type_name(), right.type_name())
 }
 
 /// Returns whether `first` equals any of `others`.
-pub(super) fn equal<D: Dialect>(first: &Value<'_>, others: &[Value<'_>]) -> Result<bool, String> {
+pub(super) fn equals_any<D: Dialect>(first: &Value<'_>, others: &[Value<'_>]) -> Result<bool, String> {
     if others.is_empty() {
         return Err("missing argument for comparison".into());
     }
     for other in others {
-        let equal = if first.is_nil() || other.is_nil() {
+        let is_equal = if first.is_nil() || other.is_nil() {
             first.is_nil() && other.is_nil()
-        } else if basic(first) != basic(other) {
-            return Err(incompatible(first, other));
+        } else if basic_kind(first) != basic_kind(other) {
+            return Err(incompatible_types_error(first, other));
         } else {
             match (first, other) {
                 (Value::Bool(first), Value::Bool(other)) => first == other,
-                _ if basic(first).is_some() => compare(first, other) == Some(Ordering::Equal),
-                _ => same::<D>(first, other)?,
+                _ if basic_kind(first).is_some() => compare(first, other) == Some(Ordering::Equal),
+                _ => composites_equal::<D>(first, other)?,
             }
         };
-        if equal {
+        if is_equal {
             return Ok(true);
         }
     }
@@ -58,7 +58,7 @@ pub(super) fn equal<D: Dialect>(first: &Value<'_>, others: &[Value<'_>]) -> Resu
 }
 
 /// Compares values of non-basic types. Pointers are compared by identity; maps and lists are not comparable.
-fn same<D: Dialect>(first: &Value<'_>, other: &Value<'_>) -> Result<bool, String> {
+fn composites_equal<D: Dialect>(first: &Value<'_>, other: &Value<'_>) -> Result<bool, String> {
     Ok(match (first, other) {
         (Value::Time(first), Value::Time(other)) => first == other,
         (Value::TimePointer(first), Value::TimePointer(other)) => Rc::ptr_eq(first, other),
@@ -70,11 +70,11 @@ fn same<D: Dialect>(first: &Value<'_>, other: &Value<'_>) -> Result<bool, String
         (Value::List(_) | Value::Map(_) | Value::Object(_), _)
             if !first.is_pointer() && !D::ERROR_STYLE.is_loki() =>
         {
-            let shown = print::shown(TextBuilder::new(D::LIMITS), other)?;
-            return Err(format!("non-comparable type {}: {}", characters(&shown), other.type_name()));
+            let formatted = print::to_bytes(TextBuilder::new(D::LIMITS), other)?;
+            return Err(format!("non-comparable type {}: {}", to_str_lossy(&formatted), other.type_name()));
         }
         _ if first.is_pointer() && other.is_pointer() => false,
-        _ => return Err(incompatible(first, other)),
+        _ => return Err(incompatible_types_error(first, other)),
     })
 }
 
@@ -92,12 +92,12 @@ fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
 }
 
 /// Orders two values for `lt`, `le`, `gt` and `ge`. Fails unless both are integers, floats or strings.
-pub(super) fn order(left: &Value<'_>, right: &Value<'_>) -> Result<Option<Ordering>, String> {
-    match (basic(left), basic(right)) {
-        (None, _) | (_, None) | (Some(Basic::Bool), Some(Basic::Bool)) => {
+pub(super) fn checked_compare(left: &Value<'_>, right: &Value<'_>) -> Result<Option<Ordering>, String> {
+    match (basic_kind(left), basic_kind(right)) {
+        (None, _) | (_, None) | (Some(BasicKind::Bool), Some(BasicKind::Bool)) => {
             Err("invalid type for comparison".into())
         }
-        (one, other) if one != other => Err(incompatible(left, right)),
+        (left_kind, right_kind) if left_kind != right_kind => Err(incompatible_types_error(left, right)),
         _ => Ok(compare(left, right)),
     }
 }

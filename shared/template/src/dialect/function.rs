@@ -6,14 +6,14 @@ use regex_automata::meta::Regex;
 use smallvec::SmallVec;
 
 use super::Dialect;
-use crate::budget::{Budget, TextBuilder};
-use crate::text::{Text, characters};
+use crate::budget::{TextBuilder, WorkBudget};
+use crate::text::{GoString, to_str_lossy};
 use crate::time::GoTime;
 use crate::value::{MapEntries, Value};
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ParameterType {
     /// `interface {}`. A missing value becomes [`Value::Nil`].
     Any,
     /// `reflect.Value`: any value, with [`Value::Missing`] and [`Value::Nil`] kept distinct.
@@ -34,7 +34,7 @@ pub enum Kind {
     Named(&'static str),
 }
 
-impl Kind {
+impl ParameterType {
     pub(crate) fn type_name(self) -> &'static str {
         match self {
             Self::Any => "interface {}",
@@ -53,25 +53,25 @@ impl Kind {
 pub type FunctionResult<'a> = Result<Value<'a>, String>;
 
 /// The state of one execution that functions can use.
-pub struct Env<'a, D: Dialect> {
+pub struct FunctionEnv<'a, D: Dialect> {
     /// The input of the execution.
     pub context: D::Context<'a>,
     /// The remaining work budget.
-    pub budget: Budget,
+    pub budget: WorkBudget,
 }
 
-impl<D: Dialect> Env<'_, D> {
+impl<D: Dialect> FunctionEnv<'_, D> {
     /// Returns an empty buffer with the dialect's length limit.
     pub fn builder(&self) -> TextBuilder {
         TextBuilder::new(D::LIMITS)
     }
 
     /// Returns a string result, after checking its length and charging it to the budget.
-    pub fn text(&self, text: impl Into<Vec<u8>>) -> FunctionResult<'static> {
+    pub fn text_result(&self, text: impl Into<Vec<u8>>) -> FunctionResult<'static> {
         let bytes: Vec<u8> = text.into();
         D::LIMITS.check_length(bytes.len())?;
         self.budget.spend(bytes.len())?;
-        Ok(if D::SHARES_TEXT { Value::shared(&bytes) } else { Value::Text(Text::Owned(bytes)) })
+        Ok(if D::SHARES_TEXT { Value::shared_text(&bytes) } else { Value::Text(GoString::Owned(bytes)) })
     }
 
     /// Returns the compiled form of a [`ParameterType::Regex`] argument. Compiling a non-constant is charged
@@ -81,23 +81,23 @@ impl<D: Dialect> Env<'_, D> {
             return Ok(Cow::Borrowed(&pattern.regex));
         }
         self.budget.spend(D::LIMITS.regex_compile_cost)?;
-        D::compile_regex(&characters(argument.bytes())).map(Cow::Owned)
+        D::compile_regex(&to_str_lossy(argument.bytes())).map(Cow::Owned)
     }
 
     /// Copies [`Value::Labels`] into a map.
     pub(crate) fn label_map(&self) -> Value<'static> {
         let mut entries = MapEntries::new();
         D::visit_labels(self, &mut |name, value| {
-            entries.insert(name.as_bytes().into(), Value::Text(Text::Owned(value.as_bytes().to_vec())));
+            entries.insert(name.as_bytes().into(), Value::Text(GoString::Owned(value.as_bytes().to_vec())));
         });
         Value::string_map(entries)
     }
 }
 
 /// The arguments of a call, already checked against the parameter types. A method's receiver comes first.
-pub struct Args<'a>(pub SmallVec<[Value<'a>; 4]>);
+pub struct FunctionArgs<'a>(pub SmallVec<[Value<'a>; 4]>);
 
-impl<'a> Args<'a> {
+impl<'a> FunctionArgs<'a> {
     /// Returns an argument of any type.
     #[inline]
     pub fn get(&self, index: usize) -> &Value<'a> {
@@ -138,21 +138,21 @@ impl<'a> Args<'a> {
 
     /// Moves a string argument out, so that a part of it can be returned without a copy.
     #[inline]
-    pub fn take_text(&mut self, index: usize) -> Text<'a> {
+    pub fn take_text(&mut self, index: usize) -> GoString<'a> {
         match self.take(index) {
             Value::Text(text) => text,
-            _ => Text::Borrowed(&[]),
+            _ => GoString::Borrowed(&[]),
         }
     }
 }
 
 /// The Rust implementation of a template function or method.
-pub type Implementation<D> = for<'e, 'a> fn(&'e Env<'a, D>, Args<'a>) -> FunctionResult<'a>;
+pub type NativeFunction<D> = for<'e, 'a> fn(&'e FunctionEnv<'a, D>, FunctionArgs<'a>) -> FunctionResult<'a>;
 
 /// How the executor evaluates a call.
 #[derive(Debug)]
-pub(crate) enum Body<D: Dialect> {
-    Native(Implementation<D>),
+pub(crate) enum FunctionBody<D: Dialect> {
+    Native(NativeFunction<D>),
     /// `and` and `or`, which stop at the first argument that evaluates to this boolean.
     ShortCircuit(bool),
     /// `call`, which always fails because no value is a function.
@@ -163,40 +163,49 @@ pub(crate) enum Body<D: Dialect> {
 
 /// A function or method.
 #[derive(Debug)]
-pub struct Function<D: Dialect> {
+pub struct TemplateFunction<D: Dialect> {
     /// The name that templates use.
     pub name: &'static str,
     /// The types of the required parameters, without the receiver.
-    pub(crate) parameters: &'static [Kind],
+    pub(crate) parameters: &'static [ParameterType],
     /// The type of any additional arguments. `None` if the function is not variadic.
-    pub(crate) rest: Option<Kind>,
-    pub(crate) body: Body<D>,
+    pub(crate) variadic_type: Option<ParameterType>,
+    pub(crate) body: FunctionBody<D>,
 }
 
-impl<D: Dialect> Function<D> {
+impl<D: Dialect> TemplateFunction<D> {
     /// Creates a function with a fixed number of parameters.
-    pub const fn new(name: &'static str, parameters: &'static [Kind], code: Implementation<D>) -> Self {
-        Self { name, parameters, rest: None, body: Body::Native(code) }
+    pub const fn new(
+        name: &'static str,
+        parameters: &'static [ParameterType],
+        implementation: NativeFunction<D>,
+    ) -> Self {
+        Self { name, parameters, variadic_type: None, body: FunctionBody::Native(implementation) }
     }
 
     /// Creates a function that accepts any number of `variadic_type` arguments after `parameters`.
     pub const fn variadic(
         name: &'static str,
-        parameters: &'static [Kind],
-        rest: Kind,
-        code: Implementation<D>,
+        parameters: &'static [ParameterType],
+        variadic_type: ParameterType,
+        implementation: NativeFunction<D>,
     ) -> Self {
-        Self { name, parameters, rest: Some(rest), body: Body::Native(code) }
+        Self {
+            name,
+            parameters,
+            variadic_type: Some(variadic_type),
+            body: FunctionBody::Native(implementation),
+        }
     }
 
     /// Creates a built-in that the executor evaluates itself. It takes one or more arguments.
-    pub(crate) const fn intrinsic(name: &'static str, body: Body<D>) -> Self {
-        Self { name, parameters: &[Kind::Raw], rest: Some(Kind::Raw), body }
+    pub(crate) const fn intrinsic(name: &'static str, body: FunctionBody<D>) -> Self {
+        Self { name, parameters: &[ParameterType::Raw], variadic_type: Some(ParameterType::Raw), body }
     }
 
     /// Creates a method that fails with `message`.
     pub(crate) const fn unsupported(name: &'static str, message: &'static str) -> Self {
-        Self { name, parameters: &[], rest: None, body: Body::Unsupported(message) }
+        Self { name, parameters: &[], variadic_type: None, body: FunctionBody::Unsupported(message) }
     }
 
     /// Returns the first function called `name` in `tables`.
@@ -205,7 +214,7 @@ impl<D: Dialect> Function<D> {
     }
 
     /// Returns the type of the argument at `index`.
-    pub(crate) fn kind(&self, index: usize) -> Kind {
-        self.parameters.get(index).copied().or(self.rest).unwrap_or(Kind::Any)
+    pub(crate) fn parameter_type(&self, index: usize) -> ParameterType {
+        self.parameters.get(index).copied().or(self.variadic_type).unwrap_or(ParameterType::Any)
     }
 }

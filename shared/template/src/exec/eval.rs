@@ -2,38 +2,42 @@
 
 use smallvec::SmallVec;
 
-use super::{ErrorLocation, Executor, RenderResult};
-use crate::ast::{Command, Pipe, Term, Word};
+use super::{ErrorLocation, RenderResult, TemplateExecutor};
+use crate::ast::{Operand, OperandKind, Pipeline, PipelineCommand};
 use crate::budget::STEP_COST;
-use crate::dialect::{Args, Body, Dialect, Function, Kind};
-use crate::literal::Constant;
-use crate::text::{Text, characters};
+use crate::dialect::{Dialect, FunctionArgs, FunctionBody, ParameterType, TemplateFunction};
+use crate::literal::Literal;
+use crate::text::{GoString, to_str_lossy};
 use crate::value::{IntKind, Value};
 
 /// The unevaluated operands of a command, and the value piped into it.
 pub(super) struct CallArguments<'a, D: Dialect> {
-    words: &'a [Word<D>],
+    operands: &'a [Operand<D>],
     piped: Option<Value<'a>>,
 }
 
 impl<D: Dialect> CallArguments<'_, D> {
-    pub(super) fn none() -> Self {
-        Self { words: &[], piped: None }
+    pub(super) fn empty() -> Self {
+        Self { operands: &[], piped: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.words.is_empty() && self.piped.is_none()
+        self.operands.is_empty() && self.piped.is_none()
     }
 }
 
-impl<'a, D: Dialect> Executor<'a, '_, D> {
+impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
     /// Evaluates a pipeline, and declares or assigns its variables.
-    pub(super) fn pipe(&mut self, dot: &Value<'a>, pipe: &'a Pipe<D>) -> RenderResult<Value<'a>> {
-        self.nest()?;
-        self.location = ErrorLocation::new(pipe.at, pipe);
+    pub(super) fn eval_pipeline(
+        &mut self,
+        dot: &Value<'a>,
+        pipe: &'a Pipeline<D>,
+    ) -> RenderResult<Value<'a>> {
+        self.enter_nested()?;
+        self.location = ErrorLocation::new(pipe.offset, pipe);
         let mut piped = None;
         for command in &pipe.commands {
-            piped = Some(match self.command(dot, command, piped)? {
+            piped = Some(match self.eval_command(dot, command, piped)? {
                 Value::Nil => Value::Missing,
                 value => value,
             });
@@ -41,7 +45,7 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         let value = piped.unwrap_or(Value::Missing);
         for name in &pipe.variables {
             let copy = self.charge_copy(value.clone())?;
-            if pipe.assigns {
+            if pipe.is_assignment {
                 self.assign(name, copy)?;
             } else {
                 self.variables.push((name, copy));
@@ -53,115 +57,118 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
 
     /// Charges the budget for a cloned value, if cloning it copied a string.
     pub(super) fn charge_copy(&self, copy: Value<'a>) -> RenderResult<Value<'a>> {
-        if let Value::Text(Text::Owned(bytes)) = &copy {
+        if let Value::Text(GoString::Owned(bytes)) = &copy {
             self.spend(bytes.len())?;
         }
         Ok(copy)
     }
 
-    fn command(
+    fn eval_command(
         &mut self,
         dot: &Value<'a>,
-        command: &'a Command<D>,
+        command: &'a PipelineCommand<D>,
         piped: Option<Value<'a>>,
     ) -> RenderResult<Value<'a>> {
         self.spend(STEP_COST)?;
-        let first = &command.words[0];
-        let arguments = CallArguments { words: &command.words[1..], piped };
-        let location = ErrorLocation::new(command.at, command);
-        match &first.term {
-            Term::Pipe(_) if D::ERROR_STYLE.is_loki() => self.location = location,
-            Term::Pipe(_) => {}
-            _ => self.location = ErrorLocation::new(first.at, first),
+        let first = &command.operands[0];
+        let arguments = CallArguments { operands: &command.operands[1..], piped };
+        let location = ErrorLocation::new(command.offset, command);
+        match &first.kind {
+            OperandKind::Pipe(_) if D::ERROR_STYLE.is_loki() => self.location = location,
+            OperandKind::Pipe(_) => {}
+            _ => self.location = ErrorLocation::new(first.offset, first),
         }
-        match &first.term {
-            Term::Function(function) => self.call(dot, function, None, location, arguments),
-            Term::Nil if arguments.is_empty() => Err(self.error("nil is not a command")),
-            _ => self.word(dot, first, arguments),
+        match &first.kind {
+            OperandKind::Function(function) => self.eval_call(dot, function, None, location, arguments),
+            OperandKind::Nil if arguments.is_empty() => Err(self.error("nil is not a command")),
+            _ => self.eval_operand(dot, first, arguments),
         }
     }
 
     /// Evaluates an operand. It accepts `arguments` only if it ends in a method.
-    fn word(
+    fn eval_operand(
         &mut self,
         dot: &Value<'a>,
-        word: &'a Word<D>,
+        operand: &'a Operand<D>,
         arguments: CallArguments<'a, D>,
     ) -> RenderResult<Value<'a>> {
-        let location = ErrorLocation::new(word.at, word);
-        match &word.term {
-            Term::Field(names) => self.follow(dot, dot, names, location, arguments),
-            Term::Variable(name, names) if !names.is_empty() => {
-                let start = self.variable(name)?;
-                self.follow(dot, &start, names, location, arguments)
+        let location = ErrorLocation::new(operand.offset, operand);
+        match &operand.kind {
+            OperandKind::Field(names) => self.eval_field_chain(dot, dot, names, location, arguments),
+            OperandKind::Variable(name, names) if !names.is_empty() => {
+                let start = self.eval_variable(name)?;
+                self.eval_field_chain(dot, &start, names, location, arguments)
             }
-            Term::Chain(inner, names) => {
-                self.locate(inner);
-                let start = self.word(dot, inner, CallArguments::none())?;
-                self.follow(dot, &start, names, location, arguments)
+            OperandKind::Chain(inner, names) => {
+                self.set_error_location(inner);
+                let start = self.eval_operand(dot, inner, CallArguments::empty())?;
+                self.eval_field_chain(dot, &start, names, location, arguments)
             }
             // Go omits the parentheses in this message.
-            Term::Pipe(pipe) if !arguments.is_empty() => {
+            OperandKind::Pipe(pipe) if !arguments.is_empty() => {
                 Err(self.error(&format!("can't give argument to non-function {pipe}")))
             }
             _ if !arguments.is_empty() => {
-                Err(self.error(&format!("can't give argument to non-function {word}")))
+                Err(self.error(&format!("can't give argument to non-function {operand}")))
             }
-            Term::Dot => self.charge_copy(dot.clone()),
-            Term::Nil => Ok(Value::Nil),
-            Term::Constant(constant, _) => self.constant(constant, word),
-            Term::Variable(name, _) => self.variable(name),
-            Term::Pipe(pipe) => self.pipe(dot, pipe),
-            Term::Function(function) => self.call(dot, function, None, location, arguments),
+            OperandKind::Dot => self.charge_copy(dot.clone()),
+            OperandKind::Nil => Ok(Value::Nil),
+            OperandKind::Constant(constant, _) => self.eval_constant(constant, operand),
+            OperandKind::Variable(name, _) => self.eval_variable(name),
+            OperandKind::Pipe(pipe) => self.eval_pipeline(dot, pipe),
+            OperandKind::Function(function) => self.eval_call(dot, function, None, location, arguments),
         }
     }
 
-    fn variable(&self, name: &str) -> RenderResult<Value<'a>> {
-        match self.variables.iter().rev().find(|(known, _)| *known == name) {
+    fn eval_variable(&self, name: &str) -> RenderResult<Value<'a>> {
+        match self.variables.iter().rev().find(|(variable_name, _)| *variable_name == name) {
             Some((_, value)) => self.charge_copy(value.clone()),
             None => Err(self.error(&format!("undefined variable: {name}"))),
         }
     }
 
     /// Reports subsequent errors at `operand`.
-    fn locate(&mut self, word: &'a Word<D>) {
-        self.location = match &word.term {
-            Term::Pipe(pipe) => ErrorLocation::new(pipe.at, &**pipe),
-            _ => ErrorLocation::new(word.at, word),
+    fn set_error_location(&mut self, operand: &'a Operand<D>) {
+        self.location = match &operand.kind {
+            OperandKind::Pipe(pipe) => ErrorLocation::new(pipe.offset, &**pipe),
+            _ => ErrorLocation::new(operand.offset, operand),
         };
     }
 
     /// Calls a function, or a method of `receiver`. An error that the callee returns is reported at
     /// `location`.
-    pub(super) fn call(
+    pub(super) fn eval_call(
         &mut self,
         dot: &Value<'a>,
-        function: &Function<D>,
+        function: &TemplateFunction<D>,
         receiver: Option<&Value<'a>>,
         location: ErrorLocation<'a>,
         arguments: CallArguments<'a, D>,
     ) -> RenderResult<Value<'a>> {
-        let CallArguments { words, piped } = arguments;
-        let (name, wanted) = (function.name, function.parameters.len());
-        let count = words.len() + usize::from(piped.is_some());
-        if count < wanted || count > wanted && function.rest.is_none() {
-            let (least, got) = if function.rest.is_some() { ("at least ", words.len()) } else { ("", count) };
+        let CallArguments { operands, piped } = arguments;
+        let (name, required) = (function.name, function.parameters.len());
+        let count = operands.len() + usize::from(piped.is_some());
+        if count < required || count > required && function.variadic_type.is_none() {
+            let (qualifier, got) =
+                if function.variadic_type.is_some() { ("at least ", operands.len()) } else { ("", count) };
             return Err(
-                self.error(&format!("wrong number of args for {name}: want {least}{wanted} got {got}"))
+                self.error(&format!("wrong number of args for {name}: want {qualifier}{required} got {got}"))
             );
         }
-        let code = match function.body {
-            Body::Native(code) => Some(code),
-            Body::Indirect => None,
-            Body::ShortCircuit(stop_at) => return self.short_circuit(dot, stop_at, words, piped),
-            Body::Unsupported(message) => return Err(self.error(message)),
+        let implementation = match function.body {
+            FunctionBody::Native(implementation) => Some(implementation),
+            FunctionBody::Indirect => None,
+            FunctionBody::ShortCircuit(stop_at) => {
+                return self.eval_short_circuit(dot, stop_at, operands, piped);
+            }
+            FunctionBody::Unsupported(message) => return Err(self.error(message)),
         };
-        let mut args: Args<'a> = Args(SmallVec::new());
+        let mut args: FunctionArgs<'a> = FunctionArgs(SmallVec::new());
         if let Some(receiver) = receiver {
             args.0.push(receiver.clone());
         }
-        for (index, word) in words.iter().enumerate() {
-            args.0.push(self.argument(dot, function.kind(index), word)?);
+        for (index, operand) in operands.iter().enumerate() {
+            args.0.push(self.eval_argument(dot, function.parameter_type(index), operand)?);
         }
         if let Some(piped) = piped {
             // LogQL reports no type error for a value that is piped into a method.
@@ -169,11 +176,11 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
             args.0.push(if is_unchecked {
                 piped
             } else {
-                self.check_type(piped, function.kind(words.len()))?
+                self.check_type(piped, function.parameter_type(operands.len()))?
             });
         }
-        let result = match code {
-            Some(code) => {
+        let result = match implementation {
+            Some(implementation) => {
                 let mut cost = 0;
                 for value in &mut args.0 {
                     match value {
@@ -183,24 +190,24 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
                     }
                 }
                 self.spend(cost)?;
-                code(&self.env, args)
+                implementation(&self.env, args)
             }
-            None => Err(not_callable(args.get(0), words.first())),
+            None => Err(not_callable_error(args.get(0), operands.first())),
         };
         result.map_err(|message| self.error_at(location, &format!("error calling {name}: {message}")))
     }
 
     /// Evaluates `and` or `or`, up to the first argument that evaluates to `stop_at`.
-    fn short_circuit(
+    fn eval_short_circuit(
         &mut self,
         dot: &Value<'a>,
         stop_at: bool,
-        words: &'a [Word<D>],
+        operands: &'a [Operand<D>],
         piped: Option<Value<'a>>,
     ) -> RenderResult<Value<'a>> {
         let mut value = Value::Missing;
-        for word in words {
-            value = self.argument(dot, Kind::Raw, word)?;
+        for operand in operands {
+            value = self.eval_argument(dot, ParameterType::Raw, operand)?;
             if value.is_true() == stop_at {
                 return Ok(value);
             }
@@ -208,69 +215,83 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         Ok(piped.unwrap_or(value))
     }
 
-    fn argument(&mut self, dot: &Value<'a>, kind: Kind, word: &'a Word<D>) -> RenderResult<Value<'a>> {
-        self.locate(word);
-        match &word.term {
-            Term::Nil => match kind {
-                Kind::Any => Ok(Value::Nil),
-                Kind::Raw | Kind::Named(_) => Ok(Value::Missing),
+    fn eval_argument(
+        &mut self,
+        dot: &Value<'a>,
+        kind: ParameterType,
+        operand: &'a Operand<D>,
+    ) -> RenderResult<Value<'a>> {
+        self.set_error_location(operand);
+        match &operand.kind {
+            OperandKind::Nil => match kind {
+                ParameterType::Any => Ok(Value::Nil),
+                ParameterType::Raw | ParameterType::Named(_) => Ok(Value::Missing),
                 _ => Err(self.error(&format!("cannot assign nil to {}", kind.type_name()))),
             },
-            Term::Constant(constant, _) => self.typed_constant(constant, kind, word),
+            OperandKind::Constant(constant, _) => self.eval_typed_constant(constant, kind, operand),
             _ => {
-                let value = self.word(dot, word, CallArguments::none())?;
+                let value = self.eval_operand(dot, operand, CallArguments::empty())?;
                 self.check_type(value, kind)
             }
         }
     }
 
-    fn constant(&self, constant: &'a Constant, word: &Word<D>) -> RenderResult<Value<'a>> {
+    fn eval_constant(&self, constant: &'a Literal, operand: &Operand<D>) -> RenderResult<Value<'a>> {
         Ok(match constant {
-            Constant::Bool(value) => Value::Bool(*value),
-            Constant::Int(value) => Value::int(*value),
-            Constant::Float(value) => Value::Float(*value),
-            Constant::Text(bytes) => Value::Text(Text::Borrowed(bytes)),
-            Constant::Regex(pattern) => Value::Regex(pattern),
-            Constant::Overflow => return Err(self.error(&format!("{word} overflows int"))),
+            Literal::Bool(value) => Value::Bool(*value),
+            Literal::Int(value) => Value::int(*value),
+            Literal::Float(value) => Value::Float(*value),
+            Literal::Text(bytes) => Value::Text(GoString::Borrowed(bytes)),
+            Literal::Regex(pattern) => Value::Regex(pattern),
+            Literal::Overflow => return Err(self.error(&format!("{operand} overflows int"))),
         })
     }
 
     /// Converts a constant to a parameter's type. Constants are untyped, so `2.0` is also an integer.
-    fn typed_constant(&self, constant: &'a Constant, kind: Kind, word: &Word<D>) -> RenderResult<Value<'a>> {
-        let int_kind = if matches!(kind, Kind::Duration) { IntKind::Duration } else { IntKind::Int };
+    fn eval_typed_constant(
+        &self,
+        constant: &'a Literal,
+        kind: ParameterType,
+        operand: &Operand<D>,
+    ) -> RenderResult<Value<'a>> {
+        let int_kind = if matches!(kind, ParameterType::Duration) { IntKind::Duration } else { IntKind::Int };
         let expected = match (kind, constant) {
-            (Kind::Any | Kind::Raw, _)
-            | (Kind::Text | Kind::Regex, Constant::Text(_) | Constant::Regex(_))
-            | (Kind::Float, Constant::Float(_)) => return self.constant(constant, word),
-            (Kind::Float, Constant::Int(value)) => return Ok(Value::Float(*value as f64)),
-            (Kind::Int | Kind::Duration, Constant::Int(value)) => return Ok(Value::Int(*value, int_kind)),
-            (Kind::Int | Kind::Duration, Constant::Float(value))
+            (ParameterType::Any | ParameterType::Raw, _)
+            | (ParameterType::Text | ParameterType::Regex, Literal::Text(_) | Literal::Regex(_))
+            | (ParameterType::Float, Literal::Float(_)) => return self.eval_constant(constant, operand),
+            (ParameterType::Float, Literal::Int(value)) => return Ok(Value::Float(*value as f64)),
+            (ParameterType::Int | ParameterType::Duration, Literal::Int(value)) => {
+                return Ok(Value::Int(*value, int_kind));
+            }
+            (ParameterType::Int | ParameterType::Duration, Literal::Float(value))
                 if value.fract() == 0.0 && value.abs() < 9e18 =>
             {
                 return Ok(Value::Int(*value as i64, int_kind));
             }
-            (Kind::Text | Kind::Regex, _) => "string",
-            (Kind::Int | Kind::Duration, _) => "integer",
-            (Kind::Float, _) => "float",
-            (Kind::Time | Kind::Named(_), _) => {
-                return Err(self.error(&format!("can't handle {word} for arg of type {}", kind.type_name())));
+            (ParameterType::Text | ParameterType::Regex, _) => "string",
+            (ParameterType::Int | ParameterType::Duration, _) => "integer",
+            (ParameterType::Float, _) => "float",
+            (ParameterType::Time | ParameterType::Named(_), _) => {
+                return Err(
+                    self.error(&format!("can't handle {operand} for arg of type {}", kind.type_name()))
+                );
             }
         };
-        Err(self.error(&format!("expected {expected}; found {word}")))
+        Err(self.error(&format!("expected {expected}; found {operand}")))
     }
 
     /// Fails unless a parameter of type `kind` accepts `value`.
-    fn check_type(&self, value: Value<'a>, kind: Kind) -> RenderResult<Value<'a>> {
+    fn check_type(&self, value: Value<'a>, kind: ParameterType) -> RenderResult<Value<'a>> {
         let message = match (kind, &value) {
-            (Kind::Any, Value::Missing) => return Ok(Value::Nil),
-            (Kind::Any | Kind::Raw, _)
-            | (Kind::Text | Kind::Regex, Value::Text(_))
-            | (Kind::Int, Value::Int(_, IntKind::Int))
-            | (Kind::Float, Value::Float(_))
-            | (Kind::Duration, Value::Int(_, IntKind::Duration) | Value::DurationPointer(_))
-            | (Kind::Time, Value::Time(_) | Value::TimePointer(_))
-            | (Kind::Named(_), Value::Missing) => return Ok(value),
-            (Kind::Named(name), _) if value.type_name() == name => return Ok(value),
+            (ParameterType::Any, Value::Missing) => return Ok(Value::Nil),
+            (ParameterType::Any | ParameterType::Raw, _)
+            | (ParameterType::Text | ParameterType::Regex, Value::Text(_))
+            | (ParameterType::Int, Value::Int(_, IntKind::Int))
+            | (ParameterType::Float, Value::Float(_))
+            | (ParameterType::Duration, Value::Int(_, IntKind::Duration) | Value::DurationPointer(_))
+            | (ParameterType::Time, Value::Time(_) | Value::TimePointer(_))
+            | (ParameterType::Named(_), Value::Missing) => return Ok(value),
+            (ParameterType::Named(name), _) if value.type_name() == name => return Ok(value),
             (_, Value::Missing) => format!("invalid value; expected {}", kind.type_name()),
             _ => format!("wrong type for value; expected {}; got {}", kind.type_name(), value.type_name()),
         };
@@ -279,14 +300,14 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
 }
 
 /// Returns the error message of `call`. `operand` produced `value`, and is `None` if the value was piped in.
-fn not_callable<D: Dialect>(value: &Value<'_>, word: Option<&Word<D>>) -> String {
+fn not_callable_error<D: Dialect>(value: &Value<'_>, operand: Option<&Operand<D>>) -> String {
     let type_name = value.type_name();
-    let shown = match (word, value) {
+    let description = match (operand, value) {
         _ if value.is_nil() => return "call of nil".into(),
-        (Some(word), _) => word.to_string(),
+        (Some(operand), _) => operand.to_string(),
         (None, _) if D::ERROR_STYLE.is_loki() => String::new(),
-        (None, Value::Text(text)) => characters(text).into_owned(),
+        (None, Value::Text(text)) => to_str_lossy(text).into_owned(),
         (None, _) => format!("<{type_name} Value>"),
     };
-    format!("non-function {shown} of type {type_name}")
+    format!("non-function {description} of type {type_name}")
 }

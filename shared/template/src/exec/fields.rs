@@ -1,13 +1,13 @@
 //! Evaluates chains such as `.a.b`, whose names are struct fields, map keys or methods.
 
 use super::eval::CallArguments;
-use super::{ErrorLocation, Executor, RenderResult};
+use super::{ErrorLocation, RenderResult, TemplateExecutor};
 use crate::dialect::Dialect;
 use crate::value::Value;
 
-impl<'a, D: Dialect> Executor<'a, '_, D> {
+impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
     /// Resolves `names`, beginning at `start`. The last name receives `arguments`.
-    pub(super) fn follow(
+    pub(super) fn eval_field_chain(
         &mut self,
         dot: &Value<'a>,
         start: &Value<'a>,
@@ -20,17 +20,18 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         let mut is_interface = false;
         for name in path {
             let receiver = parent.as_ref().unwrap_or(start);
-            let found = self.field(dot, receiver, is_interface, name, location, CallArguments::none())?;
-            parent = Some(found.0);
-            is_interface = found.1;
+            let resolved =
+                self.eval_field(dot, receiver, is_interface, name, location, CallArguments::empty())?;
+            parent = Some(resolved.0);
+            is_interface = resolved.1;
         }
         let receiver = parent.as_ref().unwrap_or(start);
-        Ok(self.field(dot, receiver, is_interface, last, location, arguments)?.0)
+        Ok(self.eval_field(dot, receiver, is_interface, last, location, arguments)?.0)
     }
 
     /// Returns the value of one name, and whether its declared type is `interface {}`. `is_interface` is that
     /// flag for `receiver`: Go's errors name the declared type.
-    fn field(
+    fn eval_field(
         &mut self,
         dot: &Value<'a>,
         receiver: &Value<'a>,
@@ -48,8 +49,8 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
             Value::Labels => return Ok((Value::text(D::label(&self.env, name)), false)),
             Value::Map(map) => return Ok((self.charge_copy(map.get(name.as_bytes()))?, !map.is_string_map)),
             _ => {
-                if let Some(method) = D::method(receiver, name) {
-                    return Ok((self.call(dot, method, Some(receiver), location, arguments)?, false));
+                if let Some(method) = D::find_method(receiver, name) {
+                    return Ok((self.eval_call(dot, method, Some(receiver), location, arguments)?, false));
                 }
                 let field = if let Value::Object(object) = receiver { object.field(name) } else { None };
                 match field {

@@ -1,21 +1,21 @@
 //! The output buffer, which converts Go's byte strings to UTF-8.
 
-use crate::budget::Limits;
+use crate::budget::TemplateLimits;
 
 /// Appends to the caller's string. A character that is split across two writes is reassembled, and each
 /// invalid byte becomes U+FFFD.
-pub(super) struct Output<'o> {
+pub(super) struct OutputBuffer<'o> {
     text: &'o mut String,
     /// The length of `text` before the execution.
     start: usize,
     /// An incomplete UTF-8 sequence that the next write may complete.
     pending: Vec<u8>,
-    limits: &'static Limits,
+    limits: &'static TemplateLimits,
 }
 
-impl<'o> Output<'o> {
+impl<'o> OutputBuffer<'o> {
     #[inline]
-    pub(super) fn new(text: &'o mut String, limits: &'static Limits) -> Self {
+    pub(super) fn new(text: &'o mut String, limits: &'static TemplateLimits) -> Self {
         Self { start: text.len(), text, pending: Vec::new(), limits }
     }
 
@@ -30,24 +30,24 @@ impl<'o> Output<'o> {
     }
 
     #[inline]
-    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn push_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
         if self.pending.is_empty() {
             return match std::str::from_utf8(bytes) {
                 Ok(text) => self.push(text),
                 Err(error) => {
                     let (valid, rest) = bytes.split_at(error.valid_up_to());
                     self.push(std::str::from_utf8(valid).unwrap_or_default())?;
-                    self.push_invalid(rest)
+                    self.push_lossy(rest)
                 }
             };
         }
         let mut joined = std::mem::take(&mut self.pending);
         joined.extend_from_slice(bytes);
-        self.push_invalid(&joined)
+        self.push_lossy(&joined)
     }
 
     /// Writes bytes that may be invalid UTF-8, and holds back an incomplete character at the end.
-    fn push_invalid(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn push_lossy(&mut self, bytes: &[u8]) -> Result<(), String> {
         // An invalid byte expands to the three bytes of U+FFFD.
         if self.text.len() - self.start + bytes.len() * 3 > self.limits.max_text_bytes * 3 {
             return Err(self.limits.length_error());

@@ -3,26 +3,26 @@
 use std::rc::Rc;
 
 use super::Function;
-use super::humanize::number;
+use super::humanize::to_float;
 use super::time::{from_seconds, to_int64};
-use crate::dialect::Kind;
+use crate::dialect::ParameterType;
 use crate::escape::quote;
-use crate::text::characters;
+use crate::text::to_str_lossy;
 use crate::value::Value;
 
-pub(super) static TABLE: &[Function] = &[
+pub(super) static FUNCTIONS: &[Function] = &[
     Function::new("now", &[], |env, _| Ok(Value::Float(env.context.now_ms as f64 / 1000.0))),
-    Function::new("toTime", &[Kind::Any], |_, args| {
-        Ok(Value::TimePointer(Rc::new(from_seconds(number(args.get(0))?)?)))
+    Function::new("toTime", &[ParameterType::Any], |_, args| {
+        Ok(Value::TimePointer(Rc::new(from_seconds(to_float(args.get(0))?)?)))
     }),
-    Function::new("toDuration", &[Kind::Any], |_, args| {
-        Ok(Value::DurationPointer(Rc::new(to_int64(number(args.get(0))? * 1e9))))
+    Function::new("toDuration", &[ParameterType::Any], |_, args| {
+        Ok(Value::DurationPointer(Rc::new(to_int64(to_float(args.get(0))? * 1e9))))
     }),
-    Function::new("parseDuration", &[Kind::Text], |_, args| {
-        let text = characters(args.text(0));
+    Function::new("parseDuration", &[ParameterType::Text], |_, args| {
+        let text = to_str_lossy(args.text(0));
         let ns = match text.strip_prefix('-') {
-            Some(positive) => -parse(positive)?,
-            None => parse(&text)?,
+            Some(positive) => -parse_duration(positive)?,
+            None => parse_duration(&text)?,
         };
         Ok(Value::Float(ns as f64 / 1e9))
     }),
@@ -40,15 +40,15 @@ const UNITS: [(&str, u64); 7] = [
 ];
 
 /// Parses a duration in the syntax of rule files.
-fn parse(text: &str) -> Result<i64, String> {
+fn parse_duration(text: &str) -> Result<i64, String> {
     match text {
         "0" => return Ok(0),
         "" => return Err("empty duration string".into()),
         _ => {}
     }
-    let written = quote(text.as_bytes(), '"', false);
-    let invalid = || format!("not a valid duration string: {written}");
-    let too_long = || "duration out of range".to_owned();
+    let quoted = quote(text.as_bytes(), '"', false);
+    let invalid = || format!("not a valid duration string: {quoted}");
+    let out_of_range = || "duration out of range".to_owned();
     let mut total = 0u64;
     let mut next_unit = 0;
     let mut rest = text;
@@ -60,16 +60,19 @@ fn parse(text: &str) -> Result<i64, String> {
         if name.is_empty() {
             return Err(invalid());
         }
-        let Some(unit) = UNITS.iter().position(|(known, _)| *known == name) else {
-            return Err(format!("unknown unit {} in duration {written}", quote(name.as_bytes(), '"', false)));
+        let Some(unit) = UNITS.iter().position(|(unit_name, _)| *unit_name == name) else {
+            return Err(format!("unknown unit {} in duration {quoted}", quote(name.as_bytes(), '"', false)));
         };
         if unit < next_unit {
             return Err(invalid());
         }
         next_unit = unit + 1;
-        let length = count.checked_mul(UNITS[unit].1).ok_or_else(too_long)?;
-        total = total.checked_add(length).filter(|&total| total <= i64::MAX as u64).ok_or_else(too_long)?;
+        let duration_ns = count.checked_mul(UNITS[unit].1).ok_or_else(out_of_range)?;
+        total = total
+            .checked_add(duration_ns)
+            .filter(|&total| total <= i64::MAX as u64)
+            .ok_or_else(out_of_range)?;
         rest = after;
     }
-    i64::try_from(total).map_err(|_| too_long())
+    i64::try_from(total).map_err(|_| out_of_range())
 }

@@ -7,13 +7,13 @@ use tricord_model::FloatHistogram;
 use tricord_promql::histogram::{Bucket, all_buckets};
 
 use crate::float;
-use crate::value::{IntKind, Object, Value};
+use crate::value::{IntKind, TemplateObject, Value};
 
 /// Prometheus' `*histogram.FloatHistogram`.
 #[derive(Debug)]
 pub(super) struct HistogramObject(pub(super) Arc<FloatHistogram>);
 
-impl Object for HistogramObject {
+impl TemplateObject for HistogramObject {
     fn type_name(&self) -> &'static str {
         "*histogram.FloatHistogram"
     }
@@ -35,7 +35,7 @@ impl Object for HistogramObject {
     }
 
     fn to_text(&self) -> Option<String> {
-        Some(describe(&self.0))
+        Some(format_histogram(&self.0))
     }
 }
 
@@ -44,11 +44,11 @@ fn float_list(floats: &[f64]) -> Value<'static> {
 }
 
 /// Formats a histogram as Prometheus does, such as `{count:2, sum:3, (1,2]:2}`.
-fn describe(histogram: &FloatHistogram) -> String {
-    let number = |value| float::format(value, 'g', None);
+fn format_histogram(histogram: &FloatHistogram) -> String {
+    let format_float = |value| float::format(value, 'g', None);
     // Omits the zero bucket, so that the adjacent buckets keep their boundaries.
-    let others = FloatHistogram { zero_threshold: 0.0, zero_count: 0.0, ..histogram.clone() };
-    let mut buckets = all_buckets(&others);
+    let without_zero_bucket = FloatHistogram { zero_threshold: 0.0, zero_count: 0.0, ..histogram.clone() };
+    let mut buckets = all_buckets(&without_zero_bucket);
     let zero = Bucket {
         lower: -histogram.zero_threshold,
         upper: histogram.zero_threshold,
@@ -57,11 +57,12 @@ fn describe(histogram: &FloatHistogram) -> String {
         count: histogram.zero_count,
     };
     buckets.insert(histogram.negative_buckets.len().min(buckets.len()), zero);
-    let mut out = format!("{{count:{}, sum:{}", number(histogram.count), number(histogram.sum));
+    let mut out = format!("{{count:{}, sum:{}", format_float(histogram.count), format_float(histogram.sum));
     for bucket in buckets.iter().filter(|bucket| bucket.count != 0.0) {
         let open = if bucket.lower_inclusive { '[' } else { '(' };
         let close = if bucket.upper_inclusive { ']' } else { ')' };
-        let (lower, upper, count) = (number(bucket.lower), number(bucket.upper), number(bucket.count));
+        let (lower, upper, count) =
+            (format_float(bucket.lower), format_float(bucket.upper), format_float(bucket.count));
         // Writing to a `String` cannot fail.
         let _ = write!(out, ", {open}{lower},{upper}{close}:{count}");
     }

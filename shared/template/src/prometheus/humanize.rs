@@ -2,47 +2,57 @@
 
 use super::Function;
 use super::time::{from_seconds, to_int64};
-use crate::dialect::Kind;
+use crate::dialect::ParameterType;
 use crate::escape::quote;
 use crate::float::format;
-use crate::literal::{NumberError, float};
-use crate::text::characters;
+use crate::literal::{NumberError, parse_float};
+use crate::text::to_str_lossy;
 use crate::value::{IntKind, Value};
 
-const LARGE: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
+const LARGE_SI_PREFIXES: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
 const BINARY_PREFIXES: [&str; 8] = ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"];
-const SMALL: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
+const SMALL_SI_PREFIXES: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
 
-pub(super) static TABLE: &[Function] = &[
-    Function::new("humanize", &[Kind::Any], |env, args| {
-        let value = number(args.get(0))?;
-        env.text(if value.abs() >= 1.0 { larger(value, 1000.0, LARGE) } else { smaller(value) })
+pub(super) static FUNCTIONS: &[Function] = &[
+    Function::new("humanize", &[ParameterType::Any], |env, args| {
+        let value = to_float(args.get(0))?;
+        env.text_result(if value.abs() >= 1.0 {
+            format_large(value, 1000.0, LARGE_SI_PREFIXES)
+        } else {
+            format_small(value)
+        })
     }),
-    Function::new("humanize1024", &[Kind::Any], |env, args| {
-        let value = number(args.get(0))?;
-        env.text(if value.abs() > 1.0 { larger(value, 1024.0, BINARY_PREFIXES) } else { short(value) })
+    Function::new("humanize1024", &[ParameterType::Any], |env, args| {
+        let value = to_float(args.get(0))?;
+        env.text_result(if value.abs() > 1.0 {
+            format_large(value, 1024.0, BINARY_PREFIXES)
+        } else {
+            format_short(value)
+        })
     }),
-    Function::new("humanizeDuration", &[Kind::Any], |env, args| env.text(duration(number(args.get(0))?))),
-    Function::new("humanizePercentage", &[Kind::Any], |env, args| {
-        env.text(short(number(args.get(0))? * 100.0) + "%")
+    Function::new("humanizeDuration", &[ParameterType::Any], |env, args| {
+        env.text_result(format_duration(to_float(args.get(0))?))
     }),
-    Function::new("humanizeTimestamp", &[Kind::Any], |env, args| {
-        let value = number(args.get(0))?;
+    Function::new("humanizePercentage", &[ParameterType::Any], |env, args| {
+        env.text_result(format_short(to_float(args.get(0))? * 100.0) + "%")
+    }),
+    Function::new("humanizeTimestamp", &[ParameterType::Any], |env, args| {
+        let value = to_float(args.get(0))?;
         if !value.is_finite() {
-            return env.text(short(value));
+            return env.text_result(format_short(value));
         }
-        env.text(from_seconds(value)?.to_string())
+        env.text_result(from_seconds(value)?.to_string())
     }),
 ];
 
 /// Converts the argument of a numeric function. Accepts most numeric types and strings.
-pub(super) fn number(value: &Value<'_>) -> Result<f64, String> {
+pub(super) fn to_float(value: &Value<'_>) -> Result<f64, String> {
     match value {
         Value::Float(value) => Ok(*value),
         Value::Int(value, IntKind::Int | IntKind::Int64) => Ok(*value as f64),
-        Value::Int(ns, IntKind::Duration) => Ok(crate::duration::seconds(*ns)),
-        Value::Text(text) => float(&characters(text)).map_err(|wrong| {
-            let reason = if wrong == NumberError::Range { "value out of range" } else { "invalid syntax" };
+        Value::Int(ns, IntKind::Duration) => Ok(crate::duration::to_seconds(*ns)),
+        Value::Text(text) => parse_float(&to_str_lossy(text)).map_err(|error| {
+            let reason = if error == NumberError::Range { "value out of range" } else { "invalid syntax" };
             format!("strconv.ParseFloat: parsing {}: {reason}", quote(text, '"', false))
         }),
         Value::Nil | Value::Missing => Err("can't convert <nil> to float".into()),
@@ -51,46 +61,47 @@ pub(super) fn number(value: &Value<'_>) -> Result<f64, String> {
 }
 
 /// Formats a number with four significant digits.
-fn short(value: f64) -> String {
+fn format_short(value: f64) -> String {
     format(value, 'g', Some(4))
 }
 
-fn larger(mut value: f64, step: f64, prefixes: [&str; 8]) -> String {
+fn format_large(mut value: f64, base: f64, prefixes: [&str; 8]) -> String {
     let mut prefix = "";
     for next in prefixes {
-        if !value.is_finite() || value.abs() < step {
+        if !value.is_finite() || value.abs() < base {
             break;
         }
         prefix = next;
-        value /= step;
+        value /= base;
     }
-    short(value) + prefix
+    format_short(value) + prefix
 }
 
-fn smaller(mut value: f64) -> String {
+fn format_small(mut value: f64) -> String {
     let mut prefix = "";
-    for next in SMALL {
+    for next in SMALL_SI_PREFIXES {
         if value == 0.0 || value.is_nan() || value.abs() >= 1.0 {
             break;
         }
         prefix = next;
         value *= 1000.0;
     }
-    short(value) + prefix
+    format_short(value) + prefix
 }
 
-fn duration(value: f64) -> String {
+fn format_duration(value: f64) -> String {
     if !value.is_finite() {
-        return short(value);
+        return format_short(value);
     }
     if value.abs() < 1.0 {
-        return smaller(value) + "s";
+        return format_small(value) + "s";
     }
     let sign = if value < 0.0 { "-" } else { "" };
-    let whole = to_int64(value.abs());
-    let (days, hours, minutes, seconds) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60, whole % 60);
+    let total_seconds = to_int64(value.abs());
+    let (days, hours, minutes, seconds) =
+        (total_seconds / 86_400, total_seconds / 3600 % 24, total_seconds / 60 % 60, total_seconds % 60);
     match (days, hours, minutes) {
-        (0, 0, 0) => format!("{sign}{}s", short(value.abs())),
+        (0, 0, 0) => format!("{sign}{}s", format_short(value.abs())),
         (0, 0, _) => format!("{sign}{minutes}m {seconds}s"),
         (0, ..) => format!("{sign}{hours}h {minutes}m {seconds}s"),
         _ => format!("{sign}{days}d {hours}h {minutes}m {seconds}s"),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::histogram::HistogramObject;
-use super::{Env, Function, Sample};
-use crate::dialect::{Args, FunctionResult, Kind};
-use crate::text::characters;
-use crate::value::{Map, Object, Value};
+use super::{Function, PrometheusEnv, QuerySample};
+use crate::dialect::{FunctionArgs, FunctionResult, ParameterType};
+use crate::text::to_str_lossy;
+use crate::value::{MapValue, TemplateObject, Value};
 
 /// The maximum nesting of `args` results. Printing and dropping them is recursive.
 const MAX_ARGS_DEPTH: usize = 50;
@@ -16,30 +16,32 @@ const QUERY_COST: usize = 64 << 10;
 
 const RESULT_TYPE: &str = "template.queryResult";
 const SAMPLE_TYPE: &str = "*template.sample";
-const RESULT: Kind = Kind::Named(RESULT_TYPE);
-const SAMPLE: Kind = Kind::Named(SAMPLE_TYPE);
+const RESULT_PARAMETER: ParameterType = ParameterType::Named(RESULT_TYPE);
+const SAMPLE_PARAMETER: ParameterType = ParameterType::Named(SAMPLE_TYPE);
 
-pub(super) static TABLE: &[Function] = &[
-    Function::new("query", &[Kind::Text], query),
-    Function::new("first", &[RESULT], |_, args| match args.get(0) {
+pub(super) static FUNCTIONS: &[Function] = &[
+    Function::new("query", &[ParameterType::Text], run_query),
+    Function::new("first", &[RESULT_PARAMETER], |_, args| match args.get(0) {
         Value::List(samples) if !samples.items.borrow().is_empty() => Ok(samples.items.borrow()[0].clone()),
         _ => Err("first() called on vector with no elements".into()),
     }),
-    Function::new("label", &[Kind::Text, SAMPLE], |env, args| {
-        env.text(sample(args.get(1))?.label(args.text(0)))
+    Function::new("label", &[ParameterType::Text, SAMPLE_PARAMETER], |env, args| {
+        env.text_result(expect_sample(args.get(1))?.label(args.text(0)))
     }),
-    Function::new("value", &[SAMPLE], |_, args| Ok(sample(args.get(0))?.value.clone())),
-    Function::new("strvalue", &[SAMPLE], |env, args| env.text(sample(args.get(0))?.label(b"__value__"))),
-    Function::new("sortByLabel", &[Kind::Text, RESULT], |env, args| {
+    Function::new("value", &[SAMPLE_PARAMETER], |_, args| Ok(expect_sample(args.get(0))?.value.clone())),
+    Function::new("strvalue", &[SAMPLE_PARAMETER], |env, args| {
+        env.text_result(expect_sample(args.get(0))?.label(b"__value__"))
+    }),
+    Function::new("sortByLabel", &[ParameterType::Text, RESULT_PARAMETER], |env, args| {
         if let Value::List(samples) = args.get(1) {
             let mut samples = samples.items.borrow_mut();
             env.budget.spend(samples.len().saturating_mul(16))?;
             let name = args.text(0);
-            samples.sort_by(|one, other| sort_key(one, name).cmp(sort_key(other, name)));
+            samples.sort_by(|left, right| sort_key(left, name).cmp(sort_key(right, name)));
         }
         Ok(args.get(1).clone())
     }),
-    Function::variadic("args", &[], Kind::Any, arguments),
+    Function::variadic("args", &[], ParameterType::Any, build_args_map),
 ];
 
 /// An element of a query result.
@@ -57,7 +59,7 @@ impl SampleObject {
     }
 }
 
-impl Object for SampleObject {
+impl TemplateObject for SampleObject {
     fn type_name(&self) -> &'static str {
         SAMPLE_TYPE
     }
@@ -78,19 +80,21 @@ impl Object for SampleObject {
 pub(super) fn label_map(labels: &BTreeMap<String, String>) -> Value<'static> {
     let entries = labels
         .iter()
-        .map(|(name, value)| (Box::<[u8]>::from(name.as_bytes()), Value::shared(value.as_bytes())));
+        .map(|(name, value)| (Box::<[u8]>::from(name.as_bytes()), Value::shared_text(value.as_bytes())));
     Value::string_map(entries.collect())
 }
 
-pub(super) fn sample_value(value: tricord_model::Value) -> Value<'static> {
+pub(super) fn sample_value(value: tricord_model::SampleValue) -> Value<'static> {
     match value {
-        tricord_model::Value::Float(value) => Value::Float(value),
-        tricord_model::Value::Histogram(histogram) => Value::Object(Rc::new(HistogramObject(histogram))),
+        tricord_model::SampleValue::Float(value) => Value::Float(value),
+        tricord_model::SampleValue::Histogram(histogram) => {
+            Value::Object(Rc::new(HistogramObject(histogram)))
+        }
     }
 }
 
 /// Returns a sample argument. Nil passes the type check and fails here, as in Go.
-fn sample<'v>(argument: &'v Value<'_>) -> Result<&'v SampleObject, String> {
+fn expect_sample<'v>(argument: &'v Value<'_>) -> Result<&'v SampleObject, String> {
     let sample = argument.as_object::<SampleObject>();
     sample.ok_or_else(|| "runtime error: invalid memory address or nil pointer dereference".to_owned())
 }
@@ -99,7 +103,7 @@ fn sort_key<'v>(sample: &'v Value<'_>, label: &[u8]) -> &'v [u8] {
     sample.as_object::<SampleObject>().map(|sample| sample.label(label)).unwrap_or_default()
 }
 
-fn arguments<'a>(_: &Env<'a>, args: Args<'a>) -> FunctionResult<'a> {
+fn build_args_map<'a>(_: &PrometheusEnv<'a>, args: FunctionArgs<'a>) -> FunctionResult<'a> {
     let depths = args.0.iter().map(|value| if let Value::Map(inner) = value { inner.depth } else { 0 });
     let depth = 1 + depths.max().unwrap_or_default();
     if depth > MAX_ARGS_DEPTH {
@@ -110,17 +114,17 @@ fn arguments<'a>(_: &Env<'a>, args: Args<'a>) -> FunctionResult<'a> {
         .iter()
         .enumerate()
         .map(|(index, value)| (format!("arg{index}").into_bytes().into_boxed_slice(), value.to_static()));
-    Ok(Value::Map(Rc::new(Map { entries: entries.collect(), is_string_map: false, depth })))
+    Ok(Value::Map(Rc::new(MapValue { entries: entries.collect(), is_string_map: false, depth })))
 }
 
-fn query<'a>(env: &Env<'a>, args: Args<'a>) -> FunctionResult<'a> {
+fn run_query<'a>(env: &PrometheusEnv<'a>, args: FunctionArgs<'a>) -> FunctionResult<'a> {
     env.budget.spend(QUERY_COST)?;
-    let samples = (env.context.query)(&characters(args.text(0)))?;
-    let size = |sample: &Sample| {
+    let samples = (env.context.query)(&to_str_lossy(args.text(0)))?;
+    let size = |sample: &QuerySample| {
         64 + sample.labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
     };
     env.budget.spend(samples.iter().map(size).sum())?;
-    let objects = samples.into_iter().map(|Sample { labels, value }| {
+    let objects = samples.into_iter().map(|QuerySample { labels, value }| {
         Value::Object(Rc::new(SampleObject { labels: label_map(&labels), value: sample_value(value) }))
     });
     Ok(Value::list(RESULT_TYPE, objects.collect()))

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tricord_model::{BucketSpan, FloatHistogram, Value};
+use tricord_model::{BucketSpan, FloatHistogram, SampleValue};
 
-use super::{Data, Sample, Template};
+use super::{PrometheusTemplate, QuerySample, TemplateData};
 
 /// Templates must be `Send` and `Sync`, because rules are evaluated on any thread.
-const fn is_shared<T: Send + Sync>() {}
-const _: () = is_shared::<Template>();
+const fn assert_send_sync<T: Send + Sync>() {}
+const _: () = assert_send_sync::<PrometheusTemplate>();
 
 fn labels(labels: &[(&str, &str)]) -> BTreeMap<String, String> {
     labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn histogram() -> Value {
-    Value::Histogram(Arc::new(FloatHistogram {
+fn histogram() -> SampleValue {
+    SampleValue::Histogram(Arc::new(FloatHistogram {
         zero_threshold: 0.001,
         zero_count: 1.0,
         count: 7.5,
@@ -31,14 +31,14 @@ fn histogram() -> Value {
     }))
 }
 
-fn query(text: &str) -> Result<Vec<Sample>, String> {
-    let sample = |value, pairs: &[_]| Sample { labels: labels(pairs), value };
+fn query(text: &str) -> Result<Vec<QuerySample>, String> {
+    let sample = |value, pairs: &[_]| QuerySample { labels: labels(pairs), value };
     Ok(match text {
         "up" => vec![
-            sample(Value::Float(1.0), &[("__name__", "up"), ("instance", "b:9090"), ("job", "x")]),
-            sample(Value::Float(0.0), &[("__name__", "up"), ("instance", "a:9090"), ("job", "y")]),
+            sample(SampleValue::Float(1.0), &[("__name__", "up"), ("instance", "b:9090"), ("job", "x")]),
+            sample(SampleValue::Float(0.0), &[("__name__", "up"), ("instance", "a:9090"), ("job", "y")]),
             sample(
-                Value::Float(2.5),
+                SampleValue::Float(2.5),
                 &[("__name__", "up"), ("instance", "c:9090"), ("job", "x"), ("__value__", "2.5")],
             ),
         ],
@@ -53,9 +53,9 @@ fn query(text: &str) -> Result<Vec<Sample>, String> {
 fn expand(template: &str) -> (&'static str, String) {
     let (value, text) = match template.strip_prefix("HIST") {
         Some(text) => (histogram(), text),
-        None => (Value::Float(0.123456789), template),
+        None => (SampleValue::Float(0.123456789), template),
     };
-    let data = Data {
+    let data = TemplateData {
         labels: &labels(&[
             ("__name__", "m"),
             ("instance", "web-1.example.com:9100"),
@@ -70,7 +70,7 @@ fn expand(template: &str) -> (&'static str, String) {
         now_ms: 1_353_755_652_123,
         query: &query,
     };
-    match Template::parse("__alert_A", text).map(|template| template.expand(&data)) {
+    match PrometheusTemplate::parse("__alert_A", text).map(|template| template.expand(&data)) {
         Ok(Ok(text)) => ("expands", text),
         Ok(Err(error)) => ("fails", error.0),
         Err(error) => ("refused", error.0),
@@ -80,29 +80,29 @@ fn expand(template: &str) -> (&'static str, String) {
 /// Each line of the fixture has a template, its outcome and its output, recorded from Prometheus 3.14 (Go
 /// 1.26) with the data above. A template with the prefix `HIST` gets a histogram as its value.
 #[test]
-fn answers_as_prometheus() {
-    let mut wrong = Vec::new();
+fn output_matches_prometheus() {
+    let mut mismatches = Vec::new();
     for line in include_str!("tests/go.jsonl").lines() {
         let [template, outcome, text]: [String; 3] = serde_json::from_str(line).unwrap();
-        let found = expand(&template);
-        if found != (outcome.as_str(), text.clone()) {
-            wrong.push(format!("{template}\n  {outcome} {text:?}\n  {} {:?}", found.0, found.1));
+        let actual = expand(&template);
+        if actual != (outcome.as_str(), text.clone()) {
+            mismatches.push(format!("{template}\n  {outcome} {text:?}\n  {} {:?}", actual.0, actual.1));
         }
     }
-    assert!(wrong.is_empty(), "{}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}:\n{}", mismatches.len(), mismatches.join("\n"));
 }
 
 /// Go prints the addresses of samples, which differ between evaluations. A label that contained them would
 /// create a new alert each time.
 #[test]
-fn lists_of_samples_show_the_samples() {
+fn sample_lists_print_values_instead_of_addresses() {
     let (outcome, text) = expand(r#"{{ slice (query "up") 0 1 }}"#);
     assert_eq!((outcome, text.as_str()), ("expands", "[&{map[__name__:up instance:b:9090 job:x] 1}]"));
 }
 
 /// Without limits, each of these templates would run for minutes, allocate gigabytes or overflow the stack.
 #[test]
-fn costs_are_bounded() {
+fn expensive_templates_fail() {
     let nested = "{{ range 100000 }}".repeat(5) + &"{{ end }}".repeat(5);
     let templates = [
         r#"{{ printf "%1000000d%1000000d" 1 2 }}"#,
@@ -125,7 +125,7 @@ fn costs_are_bounded() {
 }
 
 #[test]
-fn nesting_is_bounded() {
+fn rejects_deep_nesting() {
     for (open, close) in [("(", ")"), ("{{ if 1 }}", "{{ end }}")] {
         for (depth, outcome) in [(45, "expands"), (100_000, "refused")] {
             let inner = if open == "(" { "1" } else { "" };
@@ -141,8 +141,8 @@ fn nesting_is_bounded() {
 
 /// Generates fragments that often combine into a valid template, so that execution is tested as well as
 /// parsing.
-fn piece() -> impl Strategy<Value = String> {
-    let words = [
+fn template_fragment() -> impl Strategy<Value = String> {
+    let tokens = [
         "{{",
         "}}",
         "{{ ",
@@ -260,7 +260,7 @@ fn piece() -> impl Strategy<Value = String> {
         "(toDuration 5).String",
     ];
     prop_oneof![
-        3 => prop::sample::select(words.to_vec()).prop_map(str::to_owned),
+        3 => prop::sample::select(tokens.to_vec()).prop_map(str::to_owned),
         // A function call with arguments that are often valid.
         4 => (prop::sample::select(names.to_vec()), prop::collection::vec(prop::sample::select(values.to_vec()), 0..4))
             .prop_map(|(name, values)| format!("{{{{ {name} {} }}}}", values.join(" "))),
@@ -272,7 +272,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn no_text_panics(pieces in prop::collection::vec(piece(), 0..12)) {
+    fn arbitrary_templates_do_not_panic(pieces in prop::collection::vec(template_fragment(), 0..12)) {
         let (outcome, text) = expand(&pieces.concat());
         prop_assert!(outcome == "expands" || !text.is_empty());
     }

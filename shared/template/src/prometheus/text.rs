@@ -3,38 +3,48 @@
 use percent_encoding::percent_decode_str;
 
 use super::Function;
-use crate::dialect::Kind;
+use crate::dialect::ParameterType;
 use crate::escape;
-use crate::text::{Text, characters};
+use crate::text::{GoString, to_str_lossy};
 use crate::value::Value;
 
-pub(super) static TABLE: &[Function] = &[
-    Function::new("title", &[Kind::Text], |env, args| env.text(title(&characters(args.text(0))))),
-    Function::new("toUpper", &[Kind::Text], |env, args| {
-        env.text(
-            characters(args.text(0))
+pub(super) static FUNCTIONS: &[Function] = &[
+    Function::new("title", &[ParameterType::Text], |env, args| {
+        env.text_result(to_title_case(&to_str_lossy(args.text(0))))
+    }),
+    Function::new("toUpper", &[ParameterType::Text], |env, args| {
+        env.text_result(
+            to_str_lossy(args.text(0))
                 .chars()
-                .map(|letter| one(letter.to_uppercase(), letter))
+                .map(|letter| single_char_mapping(letter.to_uppercase(), letter))
                 .collect::<String>(),
         )
     }),
-    Function::new("toLower", &[Kind::Text], |env, args| {
-        let lower = |letter: char| if letter == 'İ' { 'i' } else { one(letter.to_lowercase(), letter) };
-        env.text(characters(args.text(0)).chars().map(lower).collect::<String>())
+    Function::new("toLower", &[ParameterType::Text], |env, args| {
+        let lower = |letter: char| {
+            if letter == 'İ' { 'i' } else { single_char_mapping(letter.to_lowercase(), letter) }
+        };
+        env.text_result(to_str_lossy(args.text(0)).chars().map(lower).collect::<String>())
     }),
-    Function::new("safeHtml", &[Kind::Text], |env, args| {
+    Function::new("safeHtml", &[ParameterType::Text], |env, args| {
         env.budget.spend(args.text(0).len())?;
-        Ok(Value::Html(Text::Shared(args.text(0).into())))
+        Ok(Value::Html(GoString::Shared(args.text(0).into())))
     }),
-    Function::new("urlQueryEscape", &[Kind::Text], |env, args| env.text(escape::url(args.text(0)))),
-    Function::new("graphLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 0))),
-    Function::new("tableLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 1))),
-    Function::new("externalURL", &[], |env, _| env.text(env.context.external_url)),
-    Function::new("pathPrefix", &[], |env, _| env.text(path(env.context.external_url))),
+    Function::new("urlQueryEscape", &[ParameterType::Text], |env, args| {
+        env.text_result(escape::escape_query(args.text(0)))
+    }),
+    Function::new("graphLink", &[ParameterType::Text], |env, args| {
+        env.text_result(expression_link(args.text(0), 0))
+    }),
+    Function::new("tableLink", &[ParameterType::Text], |env, args| {
+        env.text_result(expression_link(args.text(0), 1))
+    }),
+    Function::new("externalURL", &[], |env, _| env.text_result(env.context.external_url)),
+    Function::new("pathPrefix", &[], |env, _| env.text_result(url_path(env.context.external_url))),
 ];
 
 /// Returns the case mapping of `letter` if it is a single character, and `letter` otherwise, as Go does.
-fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
+fn single_char_mapping(mut letters: impl Iterator<Item = char>, letter: char) -> char {
     match (letters.next(), letters.next()) {
         (Some(only), None) => only,
         _ => letter,
@@ -42,7 +52,7 @@ fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
 }
 
 /// Capitalizes the first letter of each word and keeps the other letters unchanged.
-fn title(text: &str) -> String {
+fn to_title_case(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut in_word = false;
     let mut after_mark = false;
@@ -55,21 +65,21 @@ fn title(text: &str) -> String {
             if in_word {
                 out.push(letter);
             } else {
-                let mut large = letter.to_uppercase();
-                out.extend(large.next());
-                out.extend(large.flat_map(char::to_lowercase));
+                let mut uppercase = letter.to_uppercase();
+                out.extend(uppercase.next());
+                out.extend(uppercase.flat_map(char::to_lowercase));
             }
             in_word = true;
             continue;
         }
         out.push(letter);
-        in_word &= is_mark || may_stand_in_word(letter);
+        in_word &= is_mark || continues_word(letter);
     }
     out
 }
 
 /// Returns whether a character without case continues a word.
-fn may_stand_in_word(letter: char) -> bool {
+fn continues_word(letter: char) -> bool {
     match letter {
         // The underscore, soft hyphen, combining diacritics and zero-width joiner.
         '_' | '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200d}' => true,
@@ -79,15 +89,16 @@ fn may_stand_in_word(letter: char) -> bool {
     }
 }
 
-fn link(expression: &[u8], tab: u8) -> Vec<u8> {
+fn expression_link(expression: &[u8], tab: u8) -> Vec<u8> {
     let mut out = b"/graph?g0.expr=".to_vec();
-    out.extend(escape::url(expression));
+    out.extend(escape::escape_query(expression));
     out.extend(format!("&g0.tab={tab}").into_bytes());
     out
 }
 
 /// Returns the percent-decoded path of a URL.
-fn path(url: &str) -> Vec<u8> {
-    let after = url.split_once("://").map_or(url, |(_, after)| after.find('/').map_or("", |at| &after[at..]));
+fn url_path(url: &str) -> Vec<u8> {
+    let after =
+        url.split_once("://").map_or(url, |(_, after)| after.find('/').map_or("", |offset| &after[offset..]));
     percent_decode_str(after.split(['?', '#']).next().unwrap_or_default()).collect()
 }

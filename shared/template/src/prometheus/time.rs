@@ -19,45 +19,45 @@ pub(super) fn from_seconds(seconds: f64) -> Result<GoTime, String> {
     }
     let ns = seconds * 1e9;
     if ns.abs() > i64::MAX as f64 {
-        let shown = crate::float::format(seconds, 'g', None);
+        let formatted = crate::float::format(seconds, 'g', None);
         return Err(format!(
-            "{shown} cannot be represented as a nanoseconds timestamp since it overflows int64"
+            "{formatted} cannot be represented as a nanoseconds timestamp since it overflows int64"
         ));
     }
-    let at = Timestamp::from_millisecond(to_int64(ns) / 1_000_000);
-    at.map(GoTime::utc).map_err(|_| out_of_range())
+    let timestamp = Timestamp::from_millisecond(to_int64(ns) / 1_000_000);
+    timestamp.map(GoTime::utc).map_err(|_| out_of_range())
 }
 
 pub(super) fn add(time: &GoTime, ns: i64) -> Result<GoTime, String> {
-    time.at.checked_add(SignedDuration::from_nanos(ns)).map(GoTime::utc).map_err(|_| out_of_range())
+    time.timestamp.checked_add(SignedDuration::from_nanos(ns)).map(GoTime::utc).map_err(|_| out_of_range())
 }
 
 /// Returns `time - other` in nanoseconds, saturating.
 pub(super) fn subtract(time: &GoTime, other: &GoTime) -> i64 {
-    let ns = time.at.as_nanosecond() - other.at.as_nanosecond();
+    let ns = time.timestamp.as_nanosecond() - other.timestamp.as_nanosecond();
     i64::try_from(ns).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })
 }
 
 /// Adds calendar units and normalizes the result: June 31 becomes July 1.
 pub(super) fn add_date(time: &GoTime, years: i64, months: i64, days: i64) -> Result<GoTime, String> {
-    let now = time.civil();
-    let month = (i64::from(now.month()) - 1).saturating_add(months);
-    let year = i64::from(now.year()).saturating_add(years).saturating_add(month.div_euclid(12));
-    let day = i64::from(now.day()) - 1;
-    let first = || {
+    let civil = time.civil();
+    let month = (i64::from(civil.month()) - 1).saturating_add(months);
+    let year = i64::from(civil.year()).saturating_add(years).saturating_add(month.div_euclid(12));
+    let day = i64::from(civil.day()) - 1;
+    let compute = || {
         let date = Date::new(year.try_into().ok()?, (month.rem_euclid(12) + 1).try_into().ok()?, 1).ok()?;
         let midnight = TimeZone::UTC.to_timestamp(date.to_datetime(Time::midnight())).ok()?;
-        let passed_ns = time.at.as_nanosecond().rem_euclid(86_400_000_000_000);
+        let time_of_day_ns = time.timestamp.as_nanosecond().rem_euclid(86_400_000_000_000);
         let days_s = day.checked_add(days)?.checked_mul(86_400)?;
-        let passed = SignedDuration::from_nanos(i64::try_from(passed_ns).ok()?);
-        midnight.checked_add(SignedDuration::from_secs(days_s)).ok()?.checked_add(passed).ok()
+        let time_of_day = SignedDuration::from_nanos(i64::try_from(time_of_day_ns).ok()?);
+        midnight.checked_add(SignedDuration::from_secs(days_s)).ok()?.checked_add(time_of_day).ok()
     };
-    first().map(GoTime::utc).ok_or_else(out_of_range)
+    compute().map(GoTime::utc).ok_or_else(out_of_range)
 }
 
 /// Returns the nanoseconds since the last multiple of `step_ns`, counted from Go's zero time.
 pub(super) fn remainder(time: &GoTime, step_ns: i64) -> i64 {
-    let ns = time.at.as_nanosecond() - i128::from(ZERO_TIME_S) * 1_000_000_000;
+    let ns = time.timestamp.as_nanosecond() - i128::from(ZERO_TIME_S) * 1_000_000_000;
     // The remainder is less than the step, so it fits.
     i64::try_from(ns.rem_euclid(step_ns.max(1).into())).unwrap_or_default()
 }

@@ -5,11 +5,11 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 
 use super::GoTime;
-use super::layout::{self, DAYS, MONTHS, Part};
+use super::layout::{self, LayoutElement, MONTH_NAMES, WEEKDAY_NAMES};
 
 /// The fields parsed so far. Fields that the layout omits default to the start of year 0.
 #[derive(Default)]
-struct Fields {
+struct TimeFields {
     year: i16,
     month: Option<i8>,
     day: Option<i8>,
@@ -18,7 +18,7 @@ struct Fields {
     minute: i8,
     second: i8,
     nanosecond: i32,
-    half: Option<Meridiem>,
+    meridiem: Option<Meridiem>,
     offset_s: Option<i32>,
     is_utc: bool,
     zone: Option<String>,
@@ -33,17 +33,19 @@ enum Meridiem {
 /// Parses `text`, in `zone` unless it names another. Returns `None` if it does not match `layout` or is not a
 /// valid date.
 pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
-    let mut fields = Fields::default();
+    let mut fields = TimeFields::default();
     let mut text = text;
     let mut layout = layout;
     loop {
-        let (before, part, after) = layout::next(layout);
-        skip(&mut text, before)?;
-        let Some(part) = part else { break };
-        field(&mut fields, part, &mut text)?;
+        let (literal, element, after) = layout::next_element(layout);
+        skip_literal(&mut text, literal)?;
+        let Some(part) = element else { break };
+        parse_element(&mut fields, part, &mut text)?;
         // Seconds may have a fraction even if the layout has none.
-        if matches!(part, Part::Second(_)) && !matches!(layout::next(after).1, Some(Part::Fraction { .. })) {
-            fraction(&mut fields, &mut text);
+        if matches!(part, LayoutElement::Second(_))
+            && !matches!(layout::next_element(after).1, Some(LayoutElement::Fraction { .. }))
+        {
+            parse_fraction(&mut fields, &mut text);
         }
         layout = after;
     }
@@ -51,7 +53,7 @@ pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
 }
 
 /// Consumes the literal text `expected`. A run of spaces matches any non-empty run of spaces.
-fn skip(text: &mut &str, mut expected: &str) -> Option<()> {
+fn skip_literal(text: &mut &str, mut expected: &str) -> Option<()> {
     while let Some(first) = expected.chars().next() {
         if first == ' ' {
             if !text.is_empty() && !text.starts_with(' ') {
@@ -68,27 +70,27 @@ fn skip(text: &mut &str, mut expected: &str) -> Option<()> {
 }
 
 /// Parses one or two digits, or exactly two if `is_padded` is set.
-fn number(text: &mut &str, is_filled: bool) -> Option<i8> {
-    let two = text.as_bytes().get(1).is_some_and(u8::is_ascii_digit);
-    if is_filled && !two {
+fn parse_number(text: &mut &str, is_padded: bool) -> Option<i8> {
+    let has_two_digits = text.as_bytes().get(1).is_some_and(u8::is_ascii_digit);
+    if is_padded && !has_two_digits {
         return None;
     }
-    digits(text, if two { 2 } else { 1 })
+    parse_digits(text, if has_two_digits { 2 } else { 1 })
 }
 
-fn digits<T: std::str::FromStr>(text: &mut &str, count: usize) -> Option<T> {
+fn parse_digits<T: std::str::FromStr>(text: &mut &str, count: usize) -> Option<T> {
     let digits = text.get(..count).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     *text = &text[count..];
     digits.parse().ok()
 }
 
-fn up_to(number: i8, limit: i8) -> Option<i8> {
+fn check_below(number: i8, limit: i8) -> Option<i8> {
     (number < limit).then_some(number)
 }
 
 /// Parses one of `names`, ignoring case, and returns its index. If `is_short` is set, only three letters are
 /// matched.
-fn name(text: &mut &str, names: &[&str], is_short: bool) -> Option<i8> {
+fn parse_name(text: &mut &str, names: &[&str], is_short: bool) -> Option<i8> {
     for (index, name) in names.iter().enumerate() {
         let name = if is_short { &name[..3] } else { name };
         if text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name)) {
@@ -99,66 +101,66 @@ fn name(text: &mut &str, names: &[&str], is_short: bool) -> Option<i8> {
     None
 }
 
-fn fraction(fields: &mut Fields, text: &mut &str) {
+fn parse_fraction(fields: &mut TimeFields, text: &mut &str) {
     let Some(after) = text.strip_prefix(['.', ',']) else { return };
     let count = after.bytes().take_while(u8::is_ascii_digit).count();
     if count > 0 {
-        let nine = format!("{:0<9}", &after[..count.min(9)]);
-        fields.nanosecond = nine.parse().unwrap_or_default();
+        let nanosecond_digits = format!("{:0<9}", &after[..count.min(9)]);
+        fields.nanosecond = nanosecond_digits.parse().unwrap_or_default();
         *text = &after[count..];
     }
 }
 
-fn field(fields: &mut Fields, part: Part, text: &mut &str) -> Option<()> {
-    match part {
-        Part::Year => fields.year = digits(text, 4)?,
-        Part::ShortYear => {
-            let year: i16 = digits(text, 2)?;
+fn parse_element(fields: &mut TimeFields, element: LayoutElement, text: &mut &str) -> Option<()> {
+    match element {
+        LayoutElement::Year => fields.year = parse_digits(text, 4)?,
+        LayoutElement::ShortYear => {
+            let year: i16 = parse_digits(text, 2)?;
             fields.year = if year >= 69 { 1900 + year } else { 2000 + year };
         }
-        Part::MonthName => fields.month = Some(name(text, &MONTHS, false)? + 1),
-        Part::ShortMonthName => fields.month = Some(name(text, &MONTHS, true)? + 1),
-        Part::Month(filled) => fields.month = Some(number(text, filled)?),
+        LayoutElement::MonthName => fields.month = Some(parse_name(text, &MONTH_NAMES, false)? + 1),
+        LayoutElement::ShortMonthName => fields.month = Some(parse_name(text, &MONTH_NAMES, true)? + 1),
+        LayoutElement::Month(is_padded) => fields.month = Some(parse_number(text, is_padded)?),
         // The weekday is parsed but not checked against the date.
-        Part::DayName => drop(name(text, &DAYS, false)?),
-        Part::ShortDayName => drop(name(text, &DAYS, true)?),
-        Part::Day(filled) => fields.day = Some(number(text, filled)?),
-        Part::SpacedDay => {
+        LayoutElement::DayName => drop(parse_name(text, &WEEKDAY_NAMES, false)?),
+        LayoutElement::ShortDayName => drop(parse_name(text, &WEEKDAY_NAMES, true)?),
+        LayoutElement::Day(is_padded) => fields.day = Some(parse_number(text, is_padded)?),
+        LayoutElement::SpacePaddedDay => {
             *text = text.strip_prefix(' ').unwrap_or(text);
-            fields.day = Some(number(text, false)?);
+            fields.day = Some(parse_number(text, false)?);
         }
-        Part::YearDay => fields.year_day = Some(digits(text, 3)?),
-        Part::SpacedYearDay => {
+        LayoutElement::YearDay => fields.year_day = Some(parse_digits(text, 3)?),
+        LayoutElement::SpacePaddedYearDay => {
             let spaces = text.len() - text.trim_start_matches(' ').len();
             *text = &text[spaces.min(2)..];
-            fields.year_day = Some(digits(text, 3 - spaces.min(2))?);
+            fields.year_day = Some(parse_digits(text, 3 - spaces.min(2))?);
         }
-        Part::Hour => fields.hour = up_to(number(text, false)?, 24)?,
-        Part::Hour12(filled) => fields.hour = up_to(number(text, filled)?, 13)?,
-        Part::Minute(filled) => fields.minute = up_to(number(text, filled)?, 60)?,
-        Part::Second(filled) => fields.second = up_to(number(text, filled)?, 60)?,
-        Part::Meridiem(large) => {
-            let (am, pm) = if large { ("AM", "PM") } else { ("am", "pm") };
+        LayoutElement::Hour => fields.hour = check_below(parse_number(text, false)?, 24)?,
+        LayoutElement::Hour12(is_padded) => fields.hour = check_below(parse_number(text, is_padded)?, 13)?,
+        LayoutElement::Minute(is_padded) => fields.minute = check_below(parse_number(text, is_padded)?, 60)?,
+        LayoutElement::Second(is_padded) => fields.second = check_below(parse_number(text, is_padded)?, 60)?,
+        LayoutElement::Meridiem(is_uppercase) => {
+            let (am, pm) = if is_uppercase { ("AM", "PM") } else { ("am", "pm") };
             let is_pm = text.starts_with(pm);
             *text = text.strip_prefix(if is_pm { pm } else { am })?;
-            fields.half = Some(if is_pm { Meridiem::Pm } else { Meridiem::Am });
+            fields.meridiem = Some(if is_pm { Meridiem::Pm } else { Meridiem::Am });
         }
-        Part::Fraction { digits, always: true, .. } => {
+        LayoutElement::Fraction { digits, keep_zeros: true, .. } => {
             let after = text.strip_prefix(['.', ','])?;
             let is_exact = after.get(..digits)?.bytes().all(|byte| byte.is_ascii_digit());
-            let (part, rest) = is_exact.then(|| text.split_at(digits + 1))?;
-            fraction(fields, &mut &*part);
+            let (fraction_text, rest) = is_exact.then(|| text.split_at(digits + 1))?;
+            parse_fraction(fields, &mut &*fraction_text);
             *text = rest;
         }
-        Part::Fraction { .. } => fraction(fields, text),
-        Part::Offset(form) => offset(fields, form, text)?,
-        Part::ZoneName => zone_name(fields, text)?,
+        LayoutElement::Fraction { .. } => parse_fraction(fields, text),
+        LayoutElement::Offset(format) => parse_offset(fields, format, text)?,
+        LayoutElement::ZoneName => parse_zone_name(fields, text)?,
     }
     Some(())
 }
 
-fn offset(fields: &mut Fields, form: layout::Offset, text: &mut &str) -> Option<()> {
-    if form.z
+fn parse_offset(fields: &mut TimeFields, format: layout::OffsetFormat, text: &mut &str) -> Option<()> {
+    if format.utc_as_z
         && let Some(rest) = text.strip_prefix('Z')
     {
         *text = rest;
@@ -167,13 +169,13 @@ fn offset(fields: &mut Fields, form: layout::Offset, text: &mut &str) -> Option<
     }
     let is_west = text.starts_with('-');
     *text = text.strip_prefix(['-', '+'])?;
-    let mut total = digits::<i32>(text, 2).filter(|&hours| hours <= 24)? * 3600;
-    for (is_there, unit_s) in [(form.minutes, 60), (form.seconds, 1)] {
-        if is_there {
-            if form.colons {
+    let mut total = parse_digits::<i32>(text, 2).filter(|&hours| hours <= 24)? * 3600;
+    for (is_present, unit_s) in [(format.minutes, 60), (format.seconds, 1)] {
+        if is_present {
+            if format.colons {
                 *text = text.strip_prefix(':')?;
             }
-            total += digits::<i32>(text, 2).filter(|&part| part < 60)? * unit_s;
+            total += parse_digits::<i32>(text, 2).filter(|&value| value < 60)? * unit_s;
         }
     }
     fields.offset_s = Some(if is_west { -total } else { total });
@@ -181,25 +183,25 @@ fn offset(fields: &mut Fields, form: layout::Offset, text: &mut &str) -> Option<
 }
 
 /// Parses a zone abbreviation such as `CEST`, `GMT+2` or `+03`.
-fn zone_name(fields: &mut Fields, text: &mut &str) -> Option<()> {
+fn parse_zone_name(fields: &mut TimeFields, text: &mut &str) -> Option<()> {
     if let Some(rest) = text.strip_prefix("UTC") {
         *text = rest;
         fields.is_utc = true;
         return Some(());
     }
     let letters = text.bytes().take_while(u8::is_ascii_uppercase).count();
-    let offset = |text: &str| {
+    let offset_length = |text: &str| {
         let digits = text.strip_prefix(['+', '-'])?.bytes().take_while(u8::is_ascii_digit).count();
-        let is_known = digits > 0 && text[1..=digits].parse::<u32>().is_ok_and(|hours| hours < 24);
-        is_known.then_some(digits + 1)
+        let is_valid = digits > 0 && text[1..=digits].parse::<u32>().is_ok_and(|hours| hours < 24);
+        is_valid.then_some(digits + 1)
     };
     // These are the only abbreviations of four or five letters that do not need to end in `T`.
     let length = if ["ChST", "MeST", "WITA"].iter().any(|name| text.starts_with(name)) {
         4
     } else if let Some(after) = text.strip_prefix("GMT") {
-        3 + offset(after).unwrap_or_default()
+        3 + offset_length(after).unwrap_or_default()
     } else if text.starts_with(['+', '-']) {
-        offset(text)?
+        offset_length(text)?
     } else {
         let is_name = letters == 3 || matches!(letters, 4 | 5) && text[..letters].ends_with('T');
         is_name.then_some(letters)?
@@ -210,9 +212,9 @@ fn zone_name(fields: &mut Fields, text: &mut &str) -> Option<()> {
     Some(())
 }
 
-impl Fields {
+impl TimeFields {
     fn into_time(self, zone: &TimeZone) -> Option<GoTime> {
-        let hour = match self.half {
+        let hour = match self.meridiem {
             Some(Meridiem::Pm) if self.hour < 12 => self.hour + 12,
             Some(Meridiem::Am) if self.hour == 12 => 0,
             _ => self.hour,
@@ -221,45 +223,49 @@ impl Fields {
             Some(day) => {
                 let first = Date::new(self.year, 1, 1).ok()?;
                 let date = first.checked_add(SignedDuration::from_hours(24 * (i64::from(day) - 1))).ok()?;
-                let fits = date.year() == self.year
+                let is_consistent = date.year() == self.year
                     && self.month.is_none_or(|month| month == date.month())
                     && self.day.is_none_or(|day| day == date.day());
-                fits.then_some(date)?
+                is_consistent.then_some(date)?
             }
             None => Date::new(self.year, self.month.unwrap_or(1), self.day.unwrap_or(1)).ok()?,
         };
         let time = date.to_datetime(Time::new(hour, self.minute, self.second, self.nanosecond).ok()?);
         if self.is_utc {
-            return GoTime::in_zone(time, &TimeZone::UTC);
+            return GoTime::from_civil_in_zone(time, &TimeZone::UTC);
         }
         if let Some(offset_s) = self.offset_s {
-            let parsed = GoTime::at_offset(time, offset_s, None)?;
-            let info = zone.to_offset_info(parsed.at);
-            let is_known = info.offset().seconds() == offset_s
+            let parsed = GoTime::from_civil_with_offset(time, offset_s, None)?;
+            let info = zone.to_offset_info(parsed.timestamp);
+            let matches_zone = info.offset().seconds() == offset_s
                 && self.zone.as_ref().is_none_or(|name| name == info.abbreviation());
             let name =
-                if is_known { info.abbreviation().into() } else { self.zone.unwrap_or_default().into() };
+                if matches_zone { info.abbreviation().into() } else { self.zone.unwrap_or_default().into() };
             return Some(GoTime { zone: (name != "UTC".into()).then_some(name), ..parsed });
         }
         match self.zone {
-            Some(name) => named(time, &name, zone),
-            None => GoTime::in_zone(time, zone),
+            Some(name) => resolve_abbreviation(time, &name, zone),
+            None => GoTime::from_civil_in_zone(time, zone),
         }
     }
 }
 
 /// Resolves an abbreviation for the standard or daylight saving time of `zone`. With any other abbreviation,
 /// the time is interpreted as UTC and displayed under that name.
-fn named(time: DateTime, name: &str, zone: &TimeZone) -> Option<GoTime> {
-    let near = GoTime::in_zone(time, zone)?.at;
+fn resolve_abbreviation(time: DateTime, name: &str, zone: &TimeZone) -> Option<GoTime> {
+    let estimate = GoTime::from_civil_in_zone(time, zone)?.timestamp;
     for days in [0, 182, -182] {
-        let Ok(at) = near.checked_add(SignedDuration::from_hours(24 * days)) else { continue };
-        let info = zone.to_offset_info(at);
+        let Ok(timestamp) = estimate.checked_add(SignedDuration::from_hours(24 * days)) else { continue };
+        let info = zone.to_offset_info(timestamp);
         if info.abbreviation() == name {
-            let at = GoTime::at_offset(time, info.offset().seconds(), None)?.at;
-            return Some(GoTime::at_zone(at, zone));
+            let timestamp = GoTime::from_civil_with_offset(time, info.offset().seconds(), None)?.timestamp;
+            return Some(GoTime::from_timestamp_in_zone(timestamp, zone));
         }
     }
     let hours: i32 = name.strip_prefix("GMT").and_then(|hours| hours.parse().ok()).unwrap_or_default();
-    Some(GoTime { offset_s: hours * 3600, zone: Some(name.into()), ..GoTime::in_zone(time, &TimeZone::UTC)? })
+    Some(GoTime {
+        offset_s: hours * 3600,
+        zone: Some(name.into()),
+        ..GoTime::from_civil_in_zone(time, &TimeZone::UTC)?
+    })
 }

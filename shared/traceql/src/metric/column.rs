@@ -6,46 +6,46 @@ use tricord_promql::aggregate::ExactSum;
 /// The aggregation state of a series, with one element per step. All series of a query have the same kind and
 /// length.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Column {
+pub(super) enum SeriesState {
     Counts(Vec<u64>),
     /// The number of values and their sum.
     Sums(Vec<(u64, ExactSum)>),
     /// The minimum, or NaN for a step without values.
-    Least(Vec<f64>),
-    Greatest(Vec<f64>),
+    Min(Vec<f64>),
+    Max(Vec<f64>),
 }
 
 /// The kind of state that a metrics function needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum StateKind {
     Counts,
     Sums,
-    Least,
-    Greatest,
+    Min,
+    Max,
 }
 
-impl Column {
-    pub(super) fn new(kind: Kind, points: usize) -> Self {
+impl SeriesState {
+    pub(super) fn new(kind: StateKind, points: usize) -> Self {
         match kind {
-            Kind::Counts => Self::Counts(vec![0; points]),
-            Kind::Sums => Self::Sums(vec![Default::default(); points]),
-            Kind::Least => Self::Least(vec![f64::NAN; points]),
-            Kind::Greatest => Self::Greatest(vec![f64::NAN; points]),
+            StateKind::Counts => Self::Counts(vec![0; points]),
+            StateKind::Sums => Self::Sums(vec![Default::default(); points]),
+            StateKind::Min => Self::Min(vec![f64::NAN; points]),
+            StateKind::Max => Self::Max(vec![f64::NAN; points]),
         }
     }
 
     /// Adds a value to a step, counted `weight` times.
     #[inline]
-    pub(super) fn add(&mut self, place: usize, value: f64, times: u64) {
+    pub(super) fn add(&mut self, step: usize, value: f64, weight: u64) {
         match self {
-            Self::Counts(counts) => counts[place] = counts[place].saturating_add(times),
+            Self::Counts(counts) => counts[step] = counts[step].saturating_add(weight),
             Self::Sums(sums) => {
-                sums[place].0 = sums[place].0.saturating_add(times);
-                sums[place].1.add(value * times as f64);
+                sums[step].0 = sums[step].0.saturating_add(weight);
+                sums[step].1.add(value * weight as f64);
             }
             // `f64::min` and `f64::max` ignore the initial NaN.
-            Self::Least(least) => least[place] = least[place].min(value),
-            Self::Greatest(greatest) => greatest[place] = greatest[place].max(value),
+            Self::Min(minimums) => minimums[step] = minimums[step].min(value),
+            Self::Max(maximums) => maximums[step] = maximums[step].max(value),
         }
     }
 
@@ -58,18 +58,18 @@ impl Column {
                 a.0 = a.0.saturating_add(b.0);
                 a.1.merge(&b.1);
             }),
-            (Self::Least(a), Self::Least(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.min(b)),
-            (Self::Greatest(a), Self::Greatest(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.max(b)),
+            (Self::Min(a), Self::Min(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.min(b)),
+            (Self::Max(a), Self::Max(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.max(b)),
             // Unreachable in practice: all partials of a query have the same kind.
             _ => {}
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         match self {
             Self::Counts(counts) => counts.len() * size_of::<u64>(),
             Self::Sums(sums) => sums.len() * size_of::<(u64, ExactSum)>(),
-            Self::Least(values) | Self::Greatest(values) => values.len() * size_of::<f64>(),
+            Self::Min(values) | Self::Max(values) => values.len() * size_of::<f64>(),
         }
     }
 
@@ -77,8 +77,8 @@ impl Column {
         let (tag, points) = match self {
             Self::Counts(counts) => (0, counts.len()),
             Self::Sums(sums) => (1, sums.len()),
-            Self::Least(values) => (2, values.len()),
-            Self::Greatest(values) => (3, values.len()),
+            Self::Min(values) => (2, values.len()),
+            Self::Max(values) => (3, values.len()),
         };
         out.u8(tag);
         out.u64(points as u64);
@@ -90,23 +90,23 @@ impl Column {
                     sum.encode(out);
                 }
             }),
-            Self::Least(values) | Self::Greatest(values) => out.f64s(values),
+            Self::Min(values) | Self::Max(values) => out.f64s(values),
         }
     }
 
     pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let tag = input.u8()?;
         let points = input.count(1)?;
-        let sum = |input: &mut Reader<'_>| {
+        let decode_sum = |input: &mut Reader<'_>| {
             let count = input.u64()?;
             Ok((count, if count > 0 { ExactSum::decode(input)? } else { ExactSum::default() }))
         };
         Ok(match tag {
             0 => Self::Counts((0..points).map(|_| input.u64()).collect::<Result<_, _>>()?),
-            1 => Self::Sums((0..points).map(|_| sum(input)).collect::<Result<_, CodecError>>()?),
-            2 => Self::Least(input.f64s(points)?),
-            3 => Self::Greatest(input.f64s(points)?),
-            _ => return Err(CodecError::Invalid("unknown states of series made of spans")),
+            1 => Self::Sums((0..points).map(|_| decode_sum(input)).collect::<Result<_, CodecError>>()?),
+            2 => Self::Min(input.f64s(points)?),
+            3 => Self::Max(input.f64s(points)?),
+            _ => return Err(CodecError::Invalid("unknown TraceQL series state kind")),
         })
     }
 }

@@ -9,15 +9,15 @@ use super::{decode_values, encode_values};
 use crate::value::Value;
 
 /// A list of labels with typed values.
-pub type Named = Vec<(String, Value<'static>)>;
+pub type NamedValues = Vec<(String, Value<'static>)>;
 
 /// Number of exemplars kept per time slice.
-const PER_SLICE: usize = 2;
+const EXEMPLARS_PER_SLICE: usize = 2;
 
 /// Selects exemplars deterministically, regardless of merge order. The query range is divided into slices,
 /// and each slice keeps the spans with the lowest trace ID hashes.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Exemplars {
+pub(super) struct ExemplarSampler {
     slices: BTreeMap<u64, BTreeMap<u64, Exemplar>>,
 }
 
@@ -30,38 +30,40 @@ pub struct Exemplar {
     /// filled in later.
     pub value: Option<f64>,
     /// Labels that identify the span.
-    pub labels: Named,
+    pub labels: NamedValues,
     /// The key of the series that the span belongs to.
-    pub(super) key: Vec<Value<'static>>,
+    pub(super) series_key: Vec<Value<'static>>,
 }
 
-impl Exemplars {
+impl ExemplarSampler {
     /// Returns the time slice of a timestamp. The number of slices is chosen to yield `max_exemplars`
     /// exemplars.
-    pub(super) fn slice(grid: &StepGrid, wanted: usize, time_ns: i64) -> u64 {
-        let slices = wanted.div_ceil(PER_SLICE).max(1) as i128;
-        let length = i128::from(grid.until_ns()) - i128::from(grid.after_ns());
-        ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices / length.max(1)).max(0) as u64
+    pub(super) fn slice_index(grid: &StepGrid, max_exemplars: usize, time_ns: i64) -> u64 {
+        let slices = max_exemplars.div_ceil(EXEMPLARS_PER_SLICE).max(1) as i128;
+        let range_ns = i128::from(grid.until_ns()) - i128::from(grid.after_ns());
+        ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices / range_ns.max(1)).max(0) as u64
     }
 
     /// Returns whether `offer` would keep this span.
-    pub(super) fn wants(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
-        self.slices.get(&slice).is_none_or(|chosen| match chosen.get(&hash) {
+    pub(super) fn would_keep(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
+        self.slices.get(&slice).is_none_or(|kept_exemplars| match kept_exemplars.get(&hash) {
             // The earliest span represents its trace, because memtables and blocks order spans differently.
             Some(same_trace) => time_ns < same_trace.time_ns,
-            None => chosen.len() < PER_SLICE || chosen.keys().next_back() > Some(&hash),
+            None => {
+                kept_exemplars.len() < EXEMPLARS_PER_SLICE || kept_exemplars.keys().next_back() > Some(&hash)
+            }
         })
     }
 
     /// Offers a span as an exemplar. Calls `build` only if the span is kept.
-    pub(super) fn offer(&mut self, slice: u64, hash: u64, time_ns: i64, make: impl FnOnce() -> Exemplar) {
-        if !self.wants(slice, hash, time_ns) {
+    pub(super) fn offer(&mut self, slice: u64, hash: u64, time_ns: i64, build: impl FnOnce() -> Exemplar) {
+        if !self.would_keep(slice, hash, time_ns) {
             return;
         }
-        let chosen = self.slices.entry(slice).or_default();
-        chosen.insert(hash, make());
-        while chosen.len() > PER_SLICE {
-            chosen.pop_last();
+        let kept_exemplars = self.slices.entry(slice).or_default();
+        kept_exemplars.insert(hash, build());
+        while kept_exemplars.len() > EXEMPLARS_PER_SLICE {
+            kept_exemplars.pop_last();
         }
     }
 
@@ -89,7 +91,7 @@ impl Exemplars {
                 out.u64(*hash);
                 out.i64(exemplar.time_ns);
                 out.f64(exemplar.value.unwrap_or(f64::NAN));
-                encode_values(&exemplar.key, out);
+                encode_values(&exemplar.series_key, out);
                 out.u64(exemplar.labels.len() as u64);
                 for (name, value) in &exemplar.labels {
                     out.str(name);
@@ -104,10 +106,10 @@ impl Exemplars {
         for _ in 0..input.count(12)? {
             let (slice, hash, time_ns) = (input.u64()?, input.u64()?, input.i64()?);
             let value = Some(input.f64()?).filter(|value| !value.is_nan());
-            let key = decode_values(input)?;
+            let series_key = decode_values(input)?;
             let label = |input: &mut Reader<'_>| Ok((input.str()?.to_owned(), Value::decode(input)?));
             let labels = (0..input.count(3)?).map(|_| label(input)).collect::<Result<_, CodecError>>()?;
-            let exemplar = Exemplar { time_ns, value, labels, key };
+            let exemplar = Exemplar { time_ns, value, labels, series_key };
             exemplars.slices.entry(slice).or_default().insert(hash, exemplar);
         }
         Ok(exemplars)

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use tricord_series::StepGrid;
 
-use super::Folded;
-use super::column::Column;
-use super::exemplar::{Exemplar, Named};
+use super::PartialSeries;
+use super::column::SeriesState;
+use super::exemplar::{Exemplar, NamedValues};
 use super::fold::SELECTION;
 use crate::ast::{Attribute, Compare, Intrinsic, Metric, MetricFunction};
 use crate::value::Value;
 
 /// One series in the result of a metrics query.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Line {
+pub struct TimeSeries {
     /// The labels of the series.
-    pub labels: Named,
+    pub labels: NamedValues,
     /// One value per step. NaN marks a missing point.
     pub points: Vec<f64>,
     /// Example spans for the series.
@@ -25,124 +25,137 @@ pub struct Line {
 /// Returns the divisor that converts an attribute to its output unit. As in Tempo, `duration` is always
 /// converted from nanoseconds to seconds, and other durations only in histograms and quantiles
 /// (`is_bucketed`).
-fn unit(of: &Attribute, is_counted: bool) -> f64 {
-    let is_time = match of {
+fn unit_divisor(attribute: &Attribute, is_bucketed: bool) -> f64 {
+    let is_converted = match attribute {
         Attribute::Intrinsic(Intrinsic::Duration) => true,
-        Attribute::Intrinsic(Intrinsic::TraceDuration | Intrinsic::EventTimeSinceStart) => is_counted,
+        Attribute::Intrinsic(Intrinsic::TraceDuration | Intrinsic::EventTimeSinceStart) => is_bucketed,
         _ => false,
     };
-    if is_time { 1e9 } else { 1.0 }
+    if is_converted { 1e9 } else { 1.0 }
 }
 
 /// Computes the final series of a metrics query, with at most `max_exemplars` exemplars in total.
 #[must_use]
-pub fn finish(metric: &Metric, grid: &StepGrid, mut folded: Folded, exemplars: usize) -> Vec<Line> {
-    let chosen = folded.exemplars.take(exemplars);
-    let groups = |key: &[Value<'static>]| -> Named {
-        let label = |(of, value): (&Attribute, &Value<'static>)| (of.label(), value.clone());
+pub fn finish(
+    metric: &Metric,
+    grid: &StepGrid,
+    mut partial: PartialSeries,
+    max_exemplars: usize,
+) -> Vec<TimeSeries> {
+    let selected_exemplars = partial.exemplars.take(max_exemplars);
+    let group_labels = |key: &[Value<'static>]| -> NamedValues {
+        let label = |(attribute, value): (&Attribute, &Value<'static>)| (attribute.label(), value.clone());
         metric.by.iter().zip(key).map(label).collect()
     };
-    let mut lines: BTreeMap<Vec<Value<'static>>, Line> = BTreeMap::new();
+    let mut series_by_key: BTreeMap<Vec<Value<'static>>, TimeSeries> = BTreeMap::new();
     match &metric.function {
-        MetricFunction::Compare(compare) => return compared(compare, grid.points, folded),
-        MetricFunction::QuantileOverTime(of, quantiles) => {
-            for (key, counts) in by_power(folded) {
+        MetricFunction::Compare(compare) => return finish_compare(compare, grid.points, partial),
+        MetricFunction::QuantileOverTime(attribute, quantiles) => {
+            for (key, counts) in group_buckets(partial) {
                 for quantile in quantiles {
-                    let point = |place| quantile_of(*quantile, &counts, place) / unit(of, true);
-                    let mut labels = groups(&key);
+                    let point =
+                        |step| estimate_quantile(*quantile, &counts, step) / unit_divisor(attribute, true);
+                    let mut labels = group_labels(&key);
                     labels.push(("p".to_owned(), Value::Float(*quantile)));
                     let mut key = key.clone();
                     key.push(Value::Float(*quantile));
                     let points = (0..grid.points).map(point).collect();
-                    lines.insert(key, Line { labels, points, exemplars: Vec::new() });
+                    series_by_key.insert(key, TimeSeries { labels, points, exemplars: Vec::new() });
                 }
             }
         }
         function => {
-            let (seconds, per) = match function {
+            let (divisor, count_divisor) = match function {
                 MetricFunction::Rate => (1.0, grid.step_ns as f64 / 1e9),
-                MetricFunction::SumOverTime(of)
-                | MetricFunction::AvgOverTime(of)
-                | MetricFunction::MinOverTime(of)
-                | MetricFunction::MaxOverTime(of) => (unit(of, false), 1.0),
+                MetricFunction::SumOverTime(attribute)
+                | MetricFunction::AvgOverTime(attribute)
+                | MetricFunction::MinOverTime(attribute)
+                | MetricFunction::MaxOverTime(attribute) => (unit_divisor(attribute, false), 1.0),
                 _ => (1.0, 1.0),
             };
             let is_mean = matches!(function, MetricFunction::AvgOverTime(_));
-            for (key, column) in folded.series {
+            for (key, column) in partial.series {
                 let points: Vec<f64> = match column {
-                    Column::Counts(counts) => counts.into_iter().map(|count| count as f64 / per).collect(),
-                    Column::Sums(sums) => {
+                    SeriesState::Counts(counts) => {
+                        counts.into_iter().map(|count| count as f64 / count_divisor).collect()
+                    }
+                    SeriesState::Sums(sums) => {
                         let point = |(count, sum): (u64, _)| match count {
                             0 => f64::NAN,
                             count if is_mean => {
-                                tricord_promql::aggregate::ExactSum::mean(&sum, count) / seconds
+                                tricord_promql::aggregate::ExactSum::mean(&sum, count) / divisor
                             }
-                            _ => sum.value() / seconds,
+                            _ => sum.value() / divisor,
                         };
                         sums.into_iter().map(point).collect()
                     }
-                    Column::Least(values) | Column::Greatest(values) => {
-                        values.into_iter().map(|value| value / seconds).collect()
+                    SeriesState::Min(values) | SeriesState::Max(values) => {
+                        values.into_iter().map(|value| value / divisor).collect()
                     }
                 };
-                let mut labels = groups(&key);
-                if let (MetricFunction::HistogramOverTime(of), Some(Value::Int(power))) =
+                let mut labels = group_labels(&key);
+                if let (MetricFunction::HistogramOverTime(attribute), Some(Value::Int(power))) =
                     (function, key.last())
                 {
-                    let bucket = 2f64.powi(*power as i32) / unit(of, true);
+                    let bucket = 2f64.powi(*power as i32) / unit_divisor(attribute, true);
                     labels.push(("__bucket".to_owned(), Value::Float(bucket)));
                 } else if metric.by.is_empty() {
                     labels.push(("__name__".to_owned(), Value::text(function.name())));
                 }
-                lines.insert(key, Line { labels, points, exemplars: Vec::new() });
+                series_by_key.insert(key, TimeSeries { labels, points, exemplars: Vec::new() });
             }
             let is_count = matches!(function, MetricFunction::Rate | MetricFunction::CountOverTime);
-            if is_count && lines.is_empty() && metric.by.is_empty() {
+            if is_count && series_by_key.is_empty() && metric.by.is_empty() {
                 let labels = vec![("__name__".to_owned(), Value::text(function.name()))];
-                lines.insert(
+                series_by_key.insert(
                     Vec::new(),
-                    Line { labels, points: vec![0.0; grid.points], exemplars: Vec::new() },
+                    TimeSeries { labels, points: vec![0.0; grid.points], exemplars: Vec::new() },
                 );
             }
         }
     }
-    for mut exemplar in chosen {
+    for mut exemplar in selected_exemplars {
         if matches!(metric.function, MetricFunction::QuantileOverTime(..)) {
             // Remove the bucket, which is not part of a quantile series' key.
-            exemplar.key.pop();
+            exemplar.series_key.pop();
         }
-        let mut of =
-            lines.range_mut(exemplar.key.clone()..).filter(|(key, _)| key.starts_with(&exemplar.key));
-        let Some((_, line)) = of.next() else { continue };
+        let mut candidates = series_by_key
+            .range_mut(exemplar.series_key.clone()..)
+            .filter(|(key, _)| key.starts_with(&exemplar.series_key));
+        let Some((_, series)) = candidates.next() else { continue };
         exemplar.value = match exemplar.value {
-            Some(value) => Some(value / measured(&metric.function).map_or(1.0, |of| unit(of, true))),
-            None => grid.bucket_index(exemplar.time_ns).and_then(|place| line.points.get(place)).copied(),
+            Some(value) => Some(
+                value
+                    / measured_attribute(&metric.function)
+                        .map_or(1.0, |attribute| unit_divisor(attribute, true)),
+            ),
+            None => grid.bucket_index(exemplar.time_ns).and_then(|step| series.points.get(step)).copied(),
         };
-        line.exemplars.push(exemplar);
+        series.exemplars.push(exemplar);
     }
-    lines.into_values().collect()
+    series_by_key.into_values().collect()
 }
 
-fn measured(function: &MetricFunction) -> Option<&Attribute> {
+fn measured_attribute(function: &MetricFunction) -> Option<&Attribute> {
     match function {
-        MetricFunction::SumOverTime(of)
-        | MetricFunction::AvgOverTime(of)
-        | MetricFunction::MinOverTime(of)
-        | MetricFunction::MaxOverTime(of)
-        | MetricFunction::QuantileOverTime(of, _)
-        | MetricFunction::HistogramOverTime(of) => Some(of),
+        MetricFunction::SumOverTime(attribute)
+        | MetricFunction::AvgOverTime(attribute)
+        | MetricFunction::MinOverTime(attribute)
+        | MetricFunction::MaxOverTime(attribute)
+        | MetricFunction::QuantileOverTime(attribute, _)
+        | MetricFunction::HistogramOverTime(attribute) => Some(attribute),
         MetricFunction::Rate | MetricFunction::CountOverTime | MetricFunction::Compare(_) => None,
     }
 }
 
 /// Per-step counts by bucket. A bucket's key is the base-2 exponent of its upper bound.
-type ByPower = BTreeMap<i64, Vec<u64>>;
+type Log2Buckets = BTreeMap<i64, Vec<u64>>;
 
 /// Collects the buckets of each group.
-fn by_power(folded: Folded) -> BTreeMap<Vec<Value<'static>>, ByPower> {
-    let mut series: BTreeMap<Vec<Value<'static>>, ByPower> = BTreeMap::new();
-    for (mut key, column) in folded.series {
-        if let (Some(Value::Int(power)), Column::Counts(counts)) = (key.pop(), column) {
+fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Buckets> {
+    let mut series: BTreeMap<Vec<Value<'static>>, Log2Buckets> = BTreeMap::new();
+    for (mut key, column) in partial.series {
+        if let (Some(Value::Int(power)), SeriesState::Counts(counts)) = (key.pop(), column) {
             series.entry(key).or_default().insert(power, counts);
         }
     }
@@ -150,38 +163,38 @@ fn by_power(folded: Folded) -> BTreeMap<Vec<Value<'static>>, ByPower> {
 }
 
 /// Estimates a quantile at one step, interpolating linearly between the exponents of a bucket's bounds.
-fn quantile_of(quantile: f64, counts: &ByPower, place: usize) -> f64 {
-    let at = |counts: &Vec<u64>| counts.get(place).copied().unwrap_or(0);
-    let all: u64 = counts.values().map(at).sum();
-    let wanted = ((quantile * all as f64).ceil() as u64).max(1);
+fn estimate_quantile(quantile: f64, counts: &Log2Buckets, step: usize) -> f64 {
+    let count_at_step = |counts: &Vec<u64>| counts.get(step).copied().unwrap_or(0);
+    let total: u64 = counts.values().map(count_at_step).sum();
+    let rank = ((quantile * total as f64).ceil() as u64).max(1);
     let mut below = 0;
     for (power, counts) in counts {
-        let here = at(counts);
-        if here > 0 && below + here >= wanted {
-            let part = (wanted - below) as f64 / here as f64;
-            return ((*power - 1) as f64 + part).exp2();
+        let bucket_count = count_at_step(counts);
+        if bucket_count > 0 && below + bucket_count >= rank {
+            let fraction = (rank - below) as f64 / bucket_count as f64;
+            return ((*power - 1) as f64 + fraction).exp2();
         }
-        below += here;
+        below += bucket_count;
     }
     0.0
 }
 
 /// Builds the result of `compare()`. For each attribute, separately for the selection and the baseline, it
 /// has the most frequent values and the number of spans with that attribute.
-fn compared(compare: &Compare, points: usize, folded: Folded) -> Vec<Line> {
-    type Counted = Vec<(Value<'static>, Vec<u64>)>;
-    let mut attributes: BTreeMap<(i64, String), Counted> = BTreeMap::new();
-    for (key, column) in folded.series {
-        if let (Ok([Value::Int(side), Value::Text(name), value]), Column::Counts(counts)) =
+fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> Vec<TimeSeries> {
+    type ValueCounts = Vec<(Value<'static>, Vec<u64>)>;
+    let mut attributes: BTreeMap<(i64, String), ValueCounts> = BTreeMap::new();
+    for (key, column) in partial.series {
+        if let (Ok([Value::Int(side), Value::Text(name), value]), SeriesState::Counts(counts)) =
             (<[Value<'static>; 3]>::try_from(key), column)
         {
             attributes.entry((side, name.into_owned())).or_default().push((value, counts));
         }
     }
-    let mut lines = Vec::new();
+    let mut results = Vec::new();
     for ((side, name), mut values) in attributes {
         let kind = if side == SELECTION { "selection" } else { "baseline" };
-        let line = |kind: &str, value: Value<'static>, counts: Vec<u64>| Line {
+        let build_series = |kind: &str, value: Value<'static>, counts: Vec<u64>| TimeSeries {
             labels: vec![
                 ("__meta_type".to_owned(), Value::Text(kind.to_owned().into())),
                 (name.clone(), value),
@@ -197,8 +210,8 @@ fn compared(compare: &Compare, points: usize, folded: Folded) -> Vec<Line> {
             b_counts.iter().sum::<u64>().cmp(&a_counts.iter().sum()).then_with(|| a.cmp(b))
         });
         values.truncate(compare.top);
-        lines.extend(values.into_iter().map(|(value, counts)| line(kind, value, counts)));
-        lines.push(line(&format!("{kind}_total"), Value::text("nil"), total));
+        results.extend(values.into_iter().map(|(value, counts)| build_series(kind, value, counts)));
+        results.push(build_series(&format!("{kind}_total"), Value::text("nil"), total));
     }
-    lines
+    results
 }

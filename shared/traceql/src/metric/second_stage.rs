@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use tricord_series::Ranking;
+use tricord_series::RankOrder;
 
-use super::Line;
-use crate::ast::{Metric, Op, Second, Series};
+use super::TimeSeries;
+use crate::ast::{Metric, Op, SecondStage, Series};
 use crate::value::Value;
 
 /// Evaluates a metrics expression. Calls `evaluate_metric` for each metrics function in it, from left to
@@ -14,63 +14,72 @@ use crate::value::Value;
 /// # Errors
 /// Returns the first error from `evaluate_metric`.
 pub fn evaluate<E>(
-    series: &Series,
-    of: &mut impl FnMut(&Metric) -> Result<Vec<Line>, E>,
-) -> Result<Vec<Line>, E> {
-    match evaluated(series, of)? {
-        Side::Lines(lines) => Ok(lines),
-        Side::Number(_) => Ok(Vec::new()),
+    expr: &Series,
+    evaluate_metric: &mut impl FnMut(&Metric) -> Result<Vec<TimeSeries>, E>,
+) -> Result<Vec<TimeSeries>, E> {
+    match evaluate_operand(expr, evaluate_metric)? {
+        SeriesOperand::Series(series_list) => Ok(series_list),
+        SeriesOperand::Number(_) => Ok(Vec::new()),
     }
 }
 
-enum Side {
-    Lines(Vec<Line>),
+enum SeriesOperand {
+    Series(Vec<TimeSeries>),
     Number(f64),
 }
 
-fn evaluated<E>(series: &Series, of: &mut impl FnMut(&Metric) -> Result<Vec<Line>, E>) -> Result<Side, E> {
-    Ok(match series {
-        Series::Of(metric) => Side::Lines(of(metric)?),
-        Series::Number(number) => Side::Number(*number),
-        Series::Second(inner, second) => match evaluated(inner, of)? {
-            Side::Lines(mut lines) => {
-                apply(second, &mut lines);
-                Side::Lines(lines)
+fn evaluate_operand<E>(
+    expr: &Series,
+    evaluate_metric: &mut impl FnMut(&Metric) -> Result<Vec<TimeSeries>, E>,
+) -> Result<SeriesOperand, E> {
+    Ok(match expr {
+        Series::Of(metric) => SeriesOperand::Series(evaluate_metric(metric)?),
+        Series::Number(number) => SeriesOperand::Number(*number),
+        Series::Second(inner, stage) => match evaluate_operand(inner, evaluate_metric)? {
+            SeriesOperand::Series(mut series_list) => {
+                apply_stage(stage, &mut series_list);
+                SeriesOperand::Series(series_list)
             }
             number => number,
         },
         Series::Binary(op, left, right) => {
-            let (left, right) = (evaluated(left, of)?, evaluated(right, of)?);
+            let (left, right) =
+                (evaluate_operand(left, evaluate_metric)?, evaluate_operand(right, evaluate_metric)?);
             match (left, right) {
-                (Side::Number(left), Side::Number(right)) => Side::Number(computed(*op, left, right)),
-                (Side::Lines(lines), Side::Number(number)) => {
-                    Side::Lines(each(lines, |value| computed(*op, value, number)))
+                (SeriesOperand::Number(left), SeriesOperand::Number(right)) => {
+                    SeriesOperand::Number(apply_operator(*op, left, right))
                 }
-                (Side::Number(number), Side::Lines(lines)) => {
-                    Side::Lines(each(lines, |value| computed(*op, number, value)))
+                (SeriesOperand::Series(series_list), SeriesOperand::Number(number)) => {
+                    SeriesOperand::Series(map_points(series_list, |value| apply_operator(*op, value, number)))
                 }
-                (Side::Lines(left), Side::Lines(right)) => Side::Lines(joined(*op, left, right)),
+                (SeriesOperand::Number(number), SeriesOperand::Series(series_list)) => {
+                    SeriesOperand::Series(map_points(series_list, |value| apply_operator(*op, number, value)))
+                }
+                (SeriesOperand::Series(left), SeriesOperand::Series(right)) => {
+                    SeriesOperand::Series(join_series(*op, left, right))
+                }
             }
         }
     })
 }
 
 /// Applies an arithmetic operator. A result that is not finite becomes NaN, which marks a missing point.
-fn computed(op: Op, left: f64, right: f64) -> f64 {
+fn apply_operator(op: Op, left: f64, right: f64) -> f64 {
     let number = op.arithmetic().map_or(f64::NAN, |arithmetic| arithmetic.apply(left, right));
     if number.is_finite() { number } else { f64::NAN }
 }
 
-fn each(mut lines: Vec<Line>, compute: impl Fn(f64) -> f64) -> Vec<Line> {
-    for line in &mut lines {
-        line.points.iter_mut().for_each(|value| *value = compute(*value));
+fn map_points(mut series_list: Vec<TimeSeries>, compute: impl Fn(f64) -> f64) -> Vec<TimeSeries> {
+    for series in &mut series_list {
+        series.points.iter_mut().for_each(|value| *value = compute(*value));
     }
-    lines
+    series_list
 }
 
 /// Returns the labels on which series are matched: all except `__name__`.
-fn labels(line: &Line) -> BTreeMap<&str, &Value<'static>> {
-    line.labels
+fn matching_labels(series: &TimeSeries) -> BTreeMap<&str, &Value<'static>> {
+    series
+        .labels
         .iter()
         .filter(|(name, _)| name != "__name__")
         .map(|(name, value)| (name.as_str(), value))
@@ -79,56 +88,62 @@ fn labels(line: &Line) -> BTreeMap<&str, &Value<'static>> {
 
 /// Applies `op` to pairs of series with equal labels. If one side is a single series without labels, it is
 /// paired with every series of the other side.
-fn joined(op: Op, left: Vec<Line>, right: Vec<Line>) -> Vec<Line> {
-    let is_plain = |lines: &[Line]| matches!(lines, [line] if labels(line).is_empty());
-    let pair = |named: &Line, left: &Line, right: &Line| {
-        let points = left.points.iter().zip(&right.points).map(|(left, right)| computed(op, *left, *right));
-        Line { labels: named.labels.clone(), points: points.collect(), exemplars: Vec::new() }
+fn join_series(op: Op, left: Vec<TimeSeries>, right: Vec<TimeSeries>) -> Vec<TimeSeries> {
+    let is_unlabeled =
+        |series_list: &[TimeSeries]| matches!(series_list, [series] if matching_labels(series).is_empty());
+    let combine = |label_source: &TimeSeries, left: &TimeSeries, right: &TimeSeries| {
+        let points =
+            left.points.iter().zip(&right.points).map(|(left, right)| apply_operator(op, *left, *right));
+        TimeSeries { labels: label_source.labels.clone(), points: points.collect(), exemplars: Vec::new() }
     };
-    let mut lines = match (is_plain(&left), is_plain(&right)) {
-        (_, true) => left.iter().map(|line| pair(line, line, &right[0])).collect(),
-        (true, false) => right.iter().map(|line| pair(line, &left[0], line)).collect(),
+    let mut series_list = match (is_unlabeled(&left), is_unlabeled(&right)) {
+        (_, true) => left.iter().map(|series| combine(series, series, &right[0])).collect(),
+        (true, false) => right.iter().map(|series| combine(series, &left[0], series)).collect(),
         (false, false) => {
-            let known: BTreeMap<_, &Line> = right.iter().map(|line| (labels(line), line)).collect();
-            let found = left.iter().filter_map(|line| Some(pair(line, line, known.get(&labels(line))?)));
-            found.collect::<Vec<_>>()
+            let right_by_labels: BTreeMap<_, &TimeSeries> =
+                right.iter().map(|series| (matching_labels(series), series)).collect();
+            let joined = left.iter().filter_map(|series| {
+                Some(combine(series, series, right_by_labels.get(&matching_labels(series))?))
+            });
+            joined.collect::<Vec<_>>()
         }
     };
-    lines.retain(|line| line.points.iter().any(|value| !value.is_nan()));
-    lines
+    series_list.retain(|series| series.points.iter().any(|value| !value.is_nan()));
+    series_list
 }
 
-fn apply(second: &Second, lines: &mut Vec<Line>) {
-    match second {
-        Second::Filter(op, with) => {
-            let holds = |value: f64| op.comparison().is_some_and(|comparison| comparison.holds(&value, with));
-            for line in &mut *lines {
-                line.points.iter_mut().filter(|value| !holds(**value)).for_each(|value| *value = f64::NAN);
+fn apply_stage(stage: &SecondStage, series_list: &mut Vec<TimeSeries>) {
+    match stage {
+        SecondStage::Filter(op, threshold) => {
+            let passes =
+                |value: f64| op.comparison().is_some_and(|comparison| comparison.holds(&value, threshold));
+            for series in &mut *series_list {
+                series.points.iter_mut().filter(|value| !passes(**value)).for_each(|value| *value = f64::NAN);
             }
         }
-        Second::TopK(count) => keep_top_k(lines, *count, true),
-        Second::BottomK(count) => keep_top_k(lines, *count, false),
+        SecondStage::TopK(count) => keep_top_k(series_list, *count, true),
+        SecondStage::BottomK(count) => keep_top_k(series_list, *count, false),
     }
-    lines.retain(|line| line.points.iter().any(|value| !value.is_nan()));
+    series_list.retain(|series| series.points.iter().any(|value| !value.is_nan()));
 }
 
 /// Keeps the `k` largest or smallest values at each point and replaces the others with NaN.
 ///
 /// Ties go to the labels that sort first in `topk`, and to those that sort last in `bottomk`.
-fn keep_top_k(lines: &mut [Line], k: usize, descending: bool) {
-    let ranking = Ranking { descending, signed_zeros: true };
-    let points = lines.iter().map(|line| line.points.len()).max().unwrap_or(0);
-    let mut candidates: Vec<usize> = Vec::with_capacity(lines.len());
+fn keep_top_k(series_list: &mut [TimeSeries], k: usize, descending: bool) {
+    let ranking = RankOrder { descending, signed_zeros: true };
+    let points = series_list.iter().map(|series| series.points.len()).max().unwrap_or(0);
+    let mut candidates: Vec<usize> = Vec::with_capacity(series_list.len());
     for point in 0..points {
-        let value = |line: &usize| lines[*line].points[point];
+        let value = |index: &usize| series_list[*index].points[point];
         let tie_break = |a: &usize, b: &usize| {
-            let by_labels = lines[*a].labels.cmp(&lines[*b].labels);
+            let by_labels = series_list[*a].labels.cmp(&series_list[*b].labels);
             let by_labels = if descending { by_labels } else { by_labels.reverse() };
             by_labels.then(a.cmp(b))
         };
         candidates.clear();
-        candidates.extend((0..lines.len()).filter(|line| !value(line).is_nan()));
+        candidates.extend((0..series_list.len()).filter(|index| !value(index).is_nan()));
         let (_, dropped) = ranking.split_top_k(&mut candidates, k, value, tie_break);
-        dropped.iter().for_each(|line| lines[*line].points[point] = f64::NAN);
+        dropped.iter().for_each(|index| series_list[*index].points[point] = f64::NAN);
     }
 }

@@ -7,7 +7,7 @@ use crate::value::Value;
 
 /// The type of an expression as far as it is known at parse time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Type {
+enum StaticType {
     Unknown,
     Nil,
     Bool,
@@ -18,79 +18,88 @@ enum Type {
 }
 
 /// Checks that the expression in a span filter can be a boolean.
-pub(super) fn filter(expr: &Expr) -> Result<(), String> {
+pub(super) fn check_filter(expr: &Expr) -> Result<(), String> {
     match type_of(expr)? {
-        Type::Bool | Type::Unknown => Ok(()),
-        _ => Err(format!("{{ {expr} }} is no condition: compare it with something")),
+        StaticType::Bool | StaticType::Unknown => Ok(()),
+        _ => Err(format!("{{ {expr} }} is not a boolean expression; compare it with a value")),
     }
 }
 
 /// Checks that the argument of `by()` references a span attribute.
-pub(super) fn group(expr: &Expr) -> Result<(), String> {
+pub(super) fn check_group(expr: &Expr) -> Result<(), String> {
     type_of(expr)?;
-    if asks_span(expr) { Ok(()) } else { Err(format!("by({expr}) names nothing that a span has")) }
+    if references_span(expr) {
+        Ok(())
+    } else {
+        Err(format!("by({expr}) does not reference a span attribute"))
+    }
 }
 
 /// Checks that the argument of an aggregate can be a number and references a span attribute.
-pub(super) fn aggregate(expr: &Expr) -> Result<(), String> {
+pub(super) fn check_aggregate(expr: &Expr) -> Result<(), String> {
     match type_of(expr)? {
-        Type::Number | Type::Unknown if asks_span(expr) => Ok(()),
-        Type::Number | Type::Unknown => Err(format!("{expr} names nothing that a span has")),
-        _ => Err(format!("{expr} is no number")),
+        StaticType::Number | StaticType::Unknown if references_span(expr) => Ok(()),
+        StaticType::Number | StaticType::Unknown => {
+            Err(format!("{expr} does not reference a span attribute"))
+        }
+        _ => Err(format!("{expr} is not a number")),
     }
 }
 
-fn asks_span(expr: &Expr) -> bool {
+fn references_span(expr: &Expr) -> bool {
     match expr {
         Expr::Value(_) => false,
         Expr::Attribute(_) => true,
-        Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, _) | Expr::OfOne(_, of) => asks_span(of),
-        Expr::Binary(_, left, right) => asks_span(left) || asks_span(right),
+        Expr::Not(operand) | Expr::Minus(operand) | Expr::Exists(operand, _) | Expr::OfOne(_, operand) => {
+            references_span(operand)
+        }
+        Expr::Binary(_, left, right) => references_span(left) || references_span(right),
     }
 }
 
-fn type_of(expr: &Expr) -> Result<Type, String> {
+fn type_of(expr: &Expr) -> Result<StaticType, String> {
     Ok(match expr {
         Expr::Value(value) => match value {
-            Value::Nil => Type::Nil,
-            Value::Bool(_) => Type::Bool,
-            Value::Int(_) | Value::Float(_) | Value::Duration(_) => Type::Number,
-            Value::Text(_) => Type::Text,
-            Value::Status(_) => Type::Status,
-            Value::Kind(_) => Type::Kind,
+            Value::Nil => StaticType::Nil,
+            Value::Bool(_) => StaticType::Bool,
+            Value::Int(_) | Value::Float(_) | Value::Duration(_) => StaticType::Number,
+            Value::Text(_) => StaticType::Text,
+            Value::Status(_) => StaticType::Status,
+            Value::Kind(_) => StaticType::Kind,
         },
-        Expr::Attribute(Attribute::Named(..) | Attribute::OfParent(_)) => Type::Unknown,
+        Expr::Attribute(Attribute::Named(..) | Attribute::OfParent(_)) => StaticType::Unknown,
         Expr::Attribute(Attribute::Intrinsic(field)) => type_of_field(*field),
-        Expr::Not(of) => match type_of(of)? {
-            Type::Bool | Type::Unknown => Type::Bool,
+        Expr::Not(operand) => match type_of(operand)? {
+            StaticType::Bool | StaticType::Unknown => StaticType::Bool,
             _ => {
                 return Err(format!(
-                    "`!` goes before conditions: put brackets around one, as in !({of} = …)"
+                    "`!` requires a boolean operand; put the condition in parentheses, as in \
+                     !({operand} = …)"
                 ));
             }
         },
-        Expr::Minus(of) => match type_of(of)? {
-            Type::Number | Type::Unknown => Type::Number,
-            _ => return Err(format!("{of} is no number: it cannot have a minus")),
+        Expr::Minus(operand) => match type_of(operand)? {
+            StaticType::Number | StaticType::Unknown => StaticType::Number,
+            _ => return Err(format!("cannot negate {operand} because it is not a number")),
         },
-        Expr::Exists(of, exists) => {
-            type_of(of)?;
+        Expr::Exists(operand, exists) => {
+            type_of(operand)?;
             let is_service = |expr: &Expr| matches!(expr, Expr::Attribute(Attribute::Named(Scope::Resource, name)) if name == "service.name");
-            let is_field = matches!(&**of, Expr::Attribute(Attribute::Intrinsic(_)));
-            if !exists && (is_field || is_service(of)) {
-                return Err(format!("every span has {of}, if an empty one: it is never nil"));
+            let is_field = matches!(&**operand, Expr::Attribute(Attribute::Intrinsic(_)));
+            if !exists && (is_field || is_service(operand)) {
+                return Err(format!("{operand} is never nil because every span has it, even if it is empty"));
             }
-            Type::Bool
+            StaticType::Bool
         }
-        Expr::OfOne(_, of) => match type_of(of)? {
-            Type::Bool | Type::Unknown => Type::Bool,
-            _ => return Err(format!("some takes a condition: compare {of} with something")),
+        Expr::OfOne(_, operand) => match type_of(operand)? {
+            StaticType::Bool | StaticType::Unknown => StaticType::Bool,
+            _ => return Err(format!("some() requires a boolean expression; compare {operand} with a value")),
         },
-        Expr::Binary(op, left, right) => binary(*op, left, right)?,
+        Expr::Binary(op, left, right) => type_of_binary(*op, left, right)?,
     })
 }
 
-fn type_of_field(field: Intrinsic) -> Type {
+fn type_of_field(field: Intrinsic) -> StaticType {
     match field {
         Intrinsic::Duration
         | Intrinsic::ChildCount
@@ -101,40 +110,40 @@ fn type_of_field(field: Intrinsic) -> Type {
         | Intrinsic::EventTime
         | Intrinsic::NestedSetLeft
         | Intrinsic::NestedSetRight
-        | Intrinsic::NestedSetParent => Type::Number,
-        Intrinsic::Status => Type::Status,
-        Intrinsic::Kind => Type::Kind,
-        _ => Type::Text,
+        | Intrinsic::NestedSetParent => StaticType::Number,
+        Intrinsic::Status => StaticType::Status,
+        Intrinsic::Kind => StaticType::Kind,
+        _ => StaticType::Text,
     }
 }
 
-fn binary(op: Op, left: &Expr, right: &Expr) -> Result<Type, String> {
+fn type_of_binary(op: Op, left: &Expr, right: &Expr) -> Result<StaticType, String> {
     let types = (type_of(left)?, type_of(right)?);
-    let known = match types {
-        (Type::Unknown, known) | (known, Type::Unknown) => known,
+    let operand_type = match types {
+        (StaticType::Unknown, operand_type) | (operand_type, StaticType::Unknown) => operand_type,
         (a, b) if a == b => a,
-        _ => return Err(format!("{left} and {right} have different types: `{op}` cannot hold between them")),
+        _ => return Err(format!("{left} and {right} have different types and cannot be operands of `{op}`")),
     };
-    let (takes, gives): (&[Type], Type) = match op {
-        Op::And | Op::Or => (&[Type::Bool], Type::Bool),
-        Op::Equal | Op::NotEqual => return Ok(Type::Bool),
+    let (accepted_types, result_type): (&[StaticType], StaticType) = match op {
+        Op::And | Op::Or => (&[StaticType::Bool], StaticType::Bool),
+        Op::Equal | Op::NotEqual => return Ok(StaticType::Bool),
         Op::Less | Op::LessOrEqual | Op::Greater | Op::GreaterOrEqual => {
-            (&[Type::Number, Type::Text], Type::Bool)
+            (&[StaticType::Number, StaticType::Text], StaticType::Bool)
         }
         Op::Regex | Op::NotRegex => {
             let Expr::Value(Value::Text(pattern)) = right else {
-                return Err(format!("`{op}` takes a regular expression between quotes, not {right}"));
+                return Err(format!("`{op}` requires a quoted regular expression, got {right}"));
             };
             compile_anchored(pattern)
-                .map_err(|error| format!("{right} is no regular expression: {error}"))?;
-            (&[Type::Text], Type::Bool)
+                .map_err(|error| format!("invalid regular expression {right}: {error}"))?;
+            (&[StaticType::Text], StaticType::Bool)
         }
         Op::Add | Op::Subtract | Op::Multiply | Op::Divide | Op::Modulo | Op::Power => {
-            (&[Type::Number], Type::Number)
+            (&[StaticType::Number], StaticType::Number)
         }
     };
-    if known == Type::Unknown || takes.contains(&known) {
-        return Ok(gives);
+    if operand_type == StaticType::Unknown || accepted_types.contains(&operand_type) {
+        return Ok(result_type);
     }
-    Err(format!("`{op}` is not defined between {left} and {right}"))
+    Err(format!("`{op}` is not defined for {left} and {right}"))
 }

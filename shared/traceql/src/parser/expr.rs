@@ -1,93 +1,98 @@
 //! Parses the expressions inside span filters.
 
-use super::lexer::Word;
-use super::{Parsed, Parser};
+use super::lexer::TokenKind;
+use super::{ParseResult, QueryParser};
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::value::{Kind, Status, Value};
 
 /// Operator precedences, from lowest to highest. `&&` and `||` have the same precedence, and `!` binds less
 /// tightly than `*`.
-const LOGIC: u8 = 0;
-const COMPARISON: u8 = 1;
-const SUM: u8 = 2;
-const PRODUCT: u8 = 3;
-const POWER: u8 = 4;
+const LOGICAL_PRECEDENCE: u8 = 0;
+const COMPARISON_PRECEDENCE: u8 = 1;
+const ADDITIVE_PRECEDENCE: u8 = 2;
+const MULTIPLICATIVE_PRECEDENCE: u8 = 3;
+const POWER_PRECEDENCE: u8 = 4;
 
 /// Returns the binary operator for a symbol, with its precedence.
-pub(super) fn operator(sign: &str) -> Option<(Op, u8)> {
-    Some(match sign {
-        "&&" => (Op::And, LOGIC),
-        "||" => (Op::Or, LOGIC),
-        "=" => (Op::Equal, COMPARISON),
-        "!=" => (Op::NotEqual, COMPARISON),
-        "<" => (Op::Less, COMPARISON),
-        "<=" => (Op::LessOrEqual, COMPARISON),
-        ">" => (Op::Greater, COMPARISON),
-        ">=" => (Op::GreaterOrEqual, COMPARISON),
-        "=~" => (Op::Regex, COMPARISON),
-        "!~" => (Op::NotRegex, COMPARISON),
-        "+" => (Op::Add, SUM),
-        "-" => (Op::Subtract, SUM),
-        "*" => (Op::Multiply, PRODUCT),
-        "/" => (Op::Divide, PRODUCT),
-        "%" => (Op::Modulo, PRODUCT),
-        "^" => (Op::Power, POWER),
+pub(super) fn binary_operator(symbol: &str) -> Option<(Op, u8)> {
+    Some(match symbol {
+        "&&" => (Op::And, LOGICAL_PRECEDENCE),
+        "||" => (Op::Or, LOGICAL_PRECEDENCE),
+        "=" => (Op::Equal, COMPARISON_PRECEDENCE),
+        "!=" => (Op::NotEqual, COMPARISON_PRECEDENCE),
+        "<" => (Op::Less, COMPARISON_PRECEDENCE),
+        "<=" => (Op::LessOrEqual, COMPARISON_PRECEDENCE),
+        ">" => (Op::Greater, COMPARISON_PRECEDENCE),
+        ">=" => (Op::GreaterOrEqual, COMPARISON_PRECEDENCE),
+        "=~" => (Op::Regex, COMPARISON_PRECEDENCE),
+        "!~" => (Op::NotRegex, COMPARISON_PRECEDENCE),
+        "+" => (Op::Add, ADDITIVE_PRECEDENCE),
+        "-" => (Op::Subtract, ADDITIVE_PRECEDENCE),
+        "*" => (Op::Multiply, MULTIPLICATIVE_PRECEDENCE),
+        "/" => (Op::Divide, MULTIPLICATIVE_PRECEDENCE),
+        "%" => (Op::Modulo, MULTIPLICATIVE_PRECEDENCE),
+        "^" => (Op::Power, POWER_PRECEDENCE),
         _ => return None,
     })
 }
 
-impl Parser<'_> {
-    pub(super) fn expr(&mut self) -> Parsed<Expr> {
-        self.climb(LOGIC)
+impl QueryParser<'_> {
+    pub(super) fn parse_expr(&mut self) -> ParseResult<Expr> {
+        self.parse_binary_expr(LOGICAL_PRECEDENCE)
     }
 
     /// Parses operators with a precedence of at least `min_precedence`, using precedence climbing.
-    fn climb(&mut self, least: u8) -> Parsed<Expr> {
-        let mut left = self.unary()?;
+    fn parse_binary_expr(&mut self, min_precedence: u8) -> ParseResult<Expr> {
+        let mut left = self.parse_unary()?;
         loop {
-            let Word::Sign(sign) = self.word() else { return Ok(left) };
-            let Some((op, power)) = operator(sign).filter(|(_, power)| *power >= least) else {
+            let TokenKind::Symbol(symbol) = self.peek() else { return Ok(left) };
+            let Some((op, precedence)) =
+                binary_operator(symbol).filter(|(_, precedence)| *precedence >= min_precedence)
+            else {
                 return Ok(left);
             };
-            self.count()?;
-            let sign = self.at;
+            self.count_operator()?;
+            let operator_position = self.position;
             self.bump();
             // Only `^` is right-associative.
-            let right = self.climb(if op == Op::Power { power } else { power + 1 })?;
-            left = binary(op, left, right).map_err(|message| self.wrong_from(sign, message))?;
+            let right = self.parse_binary_expr(if op == Op::Power { precedence } else { precedence + 1 })?;
+            left =
+                build_binary(op, left, right).map_err(|message| self.error_at(operator_position, message))?;
         }
     }
 
-    fn unary(&mut self) -> Parsed<Expr> {
-        if self.takes("!") {
-            return self.nested(|parser| parser.climb(PRODUCT)).map(|expr| Expr::Not(Box::new(expr)));
+    fn parse_unary(&mut self) -> ParseResult<Expr> {
+        if self.eat("!") {
+            return self
+                .nested(|parser| parser.parse_binary_expr(MULTIPLICATIVE_PRECEDENCE))
+                .map(|expr| Expr::Not(Box::new(expr)));
         }
-        if self.takes("-") {
-            return Ok(match self.nested(|parser| parser.climb(PRODUCT))? {
+        if self.eat("-") {
+            return Ok(match self.nested(|parser| parser.parse_binary_expr(MULTIPLICATIVE_PRECEDENCE))? {
                 Expr::Value(Value::Int(number)) => Expr::Value(Value::Int(number.wrapping_neg())),
                 Expr::Value(Value::Float(number)) => Expr::Value(Value::Float(-number)),
                 Expr::Value(Value::Duration(nanos)) => Expr::Value(Value::Duration(nanos.wrapping_neg())),
                 expr => Expr::Minus(Box::new(expr)),
             });
         }
-        self.primary()
+        self.parse_primary()
     }
 
-    fn primary(&mut self) -> Parsed<Expr> {
-        if self.takes("(") {
-            let expr = self.nested(Self::expr)?;
+    fn parse_primary(&mut self) -> ParseResult<Expr> {
+        if self.eat("(") {
+            let expr = self.nested(Self::parse_expr)?;
             self.expect(")")?;
             return Ok(expr);
         }
-        if self.takes_name("some") {
-            return self.of_one();
+        if self.eat_name("some") {
+            return self.parse_some();
         }
-        let expr = match self.word() {
-            Word::Value(value) => Expr::Value(value.clone()),
-            Word::Attribute(attribute) => Expr::Attribute(attribute.clone()),
-            Word::Name(name) => match named(name) {
+        let expr = match self.peek() {
+            TokenKind::Value(value) => Expr::Value(value.clone()),
+            TokenKind::Attribute(attribute) => Expr::Attribute(attribute.clone()),
+            TokenKind::Name(name) => match keyword_expr(name) {
                 Some(expr) => expr,
-                None => return Err(self.unknown(name)),
+                None => return Err(self.unknown_name_error(name)),
             },
             _ => return Err(self.unexpected("a field or a value")),
         };
@@ -96,25 +101,25 @@ impl Parser<'_> {
     }
 }
 
-impl Parser<'_> {
+impl QueryParser<'_> {
     /// Parses the arguments of `some(event, …)` or `some(link, …)`.
-    fn of_one(&mut self) -> Parsed<Expr> {
+    fn parse_some(&mut self) -> ParseResult<Expr> {
         self.expect("(")?;
-        let scope = match self.word() {
-            Word::Name("event") => Scope::Event,
-            Word::Name("link") => Scope::Link,
+        let scope = match self.peek() {
+            TokenKind::Name("event") => Scope::Event,
+            TokenKind::Name("link") => Scope::Link,
             _ => return Err(self.unexpected("`event` or `link`")),
         };
         self.bump();
         self.expect(",")?;
-        let expr = self.nested(Self::expr)?;
+        let expr = self.nested(Self::parse_expr)?;
         self.expect(")")?;
         Ok(Expr::OfOne(scope, Box::new(expr)))
     }
 }
 
 /// Returns the literal or intrinsic that a keyword denotes.
-fn named(name: &str) -> Option<Expr> {
+fn keyword_expr(name: &str) -> Option<Expr> {
     let value = match name {
         "true" => Value::Bool(true),
         "false" => Value::Bool(false),
@@ -131,7 +136,7 @@ fn named(name: &str) -> Option<Expr> {
 }
 
 /// Builds a binary expression. A comparison with `nil` becomes an existence check.
-fn binary(op: Op, left: Expr, right: Expr) -> Result<Expr, String> {
+fn build_binary(op: Op, left: Expr, right: Expr) -> Result<Expr, String> {
     let is_nil = |expr: &Expr| matches!(expr, Expr::Value(Value::Nil));
     if !is_nil(&left) && !is_nil(&right) {
         return Ok(Expr::Binary(op, Box::new(left), Box::new(right)));
@@ -139,7 +144,7 @@ fn binary(op: Op, left: Expr, right: Expr) -> Result<Expr, String> {
     let exists = match op {
         Op::Equal => false,
         Op::NotEqual => true,
-        _ => return Err(format!("nil compares by `=` and `!=` only, not by `{op}`")),
+        _ => return Err(format!("nil can only be compared with `=` or `!=`, not `{op}`")),
     };
     Ok(Expr::Exists(Box::new(if is_nil(&right) { left } else { right }), exists))
 }

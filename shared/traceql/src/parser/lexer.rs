@@ -3,22 +3,22 @@
 use std::borrow::Cow;
 
 use super::ParseError;
-use crate::ast::{Attribute, PARENT, Scope, ends_name};
-use crate::value::{Value, read_duration};
+use crate::ast::{Attribute, PARENT_PREFIX, Scope, is_name_terminator};
+use crate::value::{Value, parse_duration_literal};
 
 /// A token with its byte range in the query.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token<'a> {
-    pub(super) word: Word<'a>,
+    pub(super) kind: TokenKind<'a>,
     pub(super) start: usize,
     pub(super) end: usize,
 }
 
 /// The kind and content of a token.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Word<'a> {
+pub(super) enum TokenKind<'a> {
     /// Punctuation or an operator.
-    Sign(&'static str),
+    Symbol(&'static str),
     /// A number, duration or string literal.
     Value(Value<'static>),
     /// A named attribute such as `span.http.route`.
@@ -29,22 +29,22 @@ pub(super) enum Word<'a> {
 }
 
 /// All punctuation and operators. Each symbol precedes its prefixes, so the first match is the longest.
-const SIGNS: [&str; 39] = [
+const SYMBOLS: [&str; 39] = [
     "&>>", "&<<", "!>>", "!<<", "&&", "||", "&>", "&<", "&~", "!>", "!<", "!~", "!=", "=~", "<=", ">=", ">>",
     "<<", "=", "<", ">", "~", "!", "+", "-", "*", "/", "%", "^", "(", ")", "{", "}", "|", ",", "[", "]", ";",
     "&",
 ];
 
 /// Splits a query into tokens. The last token is always `End`.
-pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
-    let mut lexer = Lexer { text, at: 0 };
+pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
+    let mut lexer = Lexer { text, offset: 0 };
     let mut tokens = Vec::new();
     loop {
-        lexer.skip_blanks();
-        let start = lexer.at;
-        let word = lexer.next()?;
-        let is_last = word == Word::End;
-        tokens.push(Token { word, start, end: lexer.at });
+        lexer.skip_whitespace_and_comments();
+        let start = lexer.offset;
+        let kind = lexer.next_token()?;
+        let is_last = kind == TokenKind::End;
+        tokens.push(Token { kind, start, end: lexer.offset });
         if is_last {
             return Ok(tokens);
         }
@@ -53,119 +53,120 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
 
 struct Lexer<'a> {
     text: &'a str,
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Lexer<'a> {
     fn rest(&self) -> &'a str {
-        &self.text[self.at..]
+        &self.text[self.offset..]
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace_and_comments(&mut self) {
         loop {
             let rest = self.rest();
-            self.at += rest.len() - rest.trim_start().len();
+            self.offset += rest.len() - rest.trim_start().len();
             if !self.rest().starts_with("//") {
                 return;
             }
-            self.at += self.rest().find('\n').unwrap_or(self.rest().len());
+            self.offset += self.rest().find('\n').unwrap_or(self.rest().len());
         }
     }
 
-    fn wrong<T>(&self, start: usize, message: impl Into<String>) -> Result<T, ParseError> {
-        Err(ParseError::at(self.text, start, message))
+    fn error<T>(&self, start: usize, message: impl Into<String>) -> Result<T, ParseError> {
+        Err(ParseError::at_offset(self.text, start, message))
     }
 
-    fn next(&mut self) -> Result<Word<'a>, ParseError> {
+    fn next_token(&mut self) -> Result<TokenKind<'a>, ParseError> {
         let rest = self.rest();
         let mut chars = rest.chars();
-        let Some(first) = chars.next() else { return Ok(Word::End) };
+        let Some(first) = chars.next() else { return Ok(TokenKind::End) };
         let second_is_digit = chars.next().is_some_and(|c| c.is_ascii_digit());
         if first.is_ascii_digit() || (first == '.' && second_is_digit) {
-            return self.number();
+            return self.lex_number();
         }
         if first == '"' || first == '`' {
-            return Ok(Word::Value(Value::Text(Cow::Owned(self.quoted()?))));
+            return Ok(TokenKind::Value(Value::Text(Cow::Owned(self.lex_string()?))));
         }
-        if let Some(of_parent) = rest.strip_prefix(PARENT) {
+        if let Some(after_parent) = rest.strip_prefix(PARENT_PREFIX) {
             let scopes = [Scope::Span, Scope::Resource];
-            let scope = scopes.into_iter().find(|scope| of_parent.starts_with(scope.prefix()));
-            self.at += PARENT.len() + scope.map_or(0, |scope| scope.prefix().len());
-            let of = Attribute::Named(scope.unwrap_or(Scope::Any), self.name()?);
-            return Ok(Word::Attribute(Attribute::OfParent(Box::new(of))));
+            let scope = scopes.into_iter().find(|scope| after_parent.starts_with(scope.prefix()));
+            self.offset += PARENT_PREFIX.len() + scope.map_or(0, |scope| scope.prefix().len());
+            let attribute = Attribute::Named(scope.unwrap_or(Scope::Any), self.lex_attribute_name()?);
+            return Ok(TokenKind::Attribute(Attribute::OfParent(Box::new(attribute))));
         }
         if let Some((scope, prefix)) = Scope::PREFIXES.iter().find(|(_, prefix)| rest.starts_with(prefix)) {
-            self.at += prefix.len();
-            return Ok(Word::Attribute(Attribute::Named(*scope, self.name()?)));
+            self.offset += prefix.len();
+            return Ok(TokenKind::Attribute(Attribute::Named(*scope, self.lex_attribute_name()?)));
         }
-        if let Some(sign) = SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-            self.at += sign.len();
-            return Ok(Word::Sign(sign));
+        if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
+            self.offset += symbol.len();
+            return Ok(TokenKind::Symbol(symbol));
         }
-        let is_part = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-        let end = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
+        let is_token_char = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+        let end = rest.find(|c| !is_token_char(c)).unwrap_or(rest.len());
         if end == 0 {
-            return self.wrong(self.at, format!("{first:?} has no meaning here"));
+            return self.error(self.offset, format!("unexpected character {first:?}"));
         }
-        self.at += end;
-        Ok(Word::Name(&rest[..end]))
+        self.offset += end;
+        Ok(TokenKind::Name(&rest[..end]))
     }
 
     /// Reads an attribute name. Quoted parts may contain any character.
-    fn name(&mut self) -> Result<String, ParseError> {
-        let (start, mut name) = (self.at, String::new());
+    fn lex_attribute_name(&mut self) -> Result<String, ParseError> {
+        let (start, mut name) = (self.offset, String::new());
         loop {
             let rest = self.rest();
             if rest.starts_with('"') {
-                name.push_str(&self.quoted()?);
+                name.push_str(&self.lex_string()?);
                 continue;
             }
-            let end = rest.find(|c| ends_name(c) || c == '"').unwrap_or(rest.len());
+            let end = rest.find(|c| is_name_terminator(c) || c == '"').unwrap_or(rest.len());
             if end == 0 {
                 break;
             }
             name.push_str(&rest[..end]);
-            self.at += end;
+            self.offset += end;
         }
         if name.is_empty() {
-            return self.wrong(start, "the attribute has no name");
+            return self.error(start, "missing attribute name");
         }
         Ok(name)
     }
 
     /// Reads a string literal. Strings in backticks have no escape sequences.
-    fn quoted(&mut self) -> Result<String, ParseError> {
-        let start = self.at;
+    fn lex_string(&mut self) -> Result<String, ParseError> {
+        let start = self.offset;
         let rest = self.rest();
         let mut chars = rest.char_indices();
         let quote = chars.next().map_or('"', |(_, c)| c);
         let mut out = String::new();
-        while let Some((at, c)) = chars.next() {
+        while let Some((offset, c)) = chars.next() {
             match c {
                 _ if c == quote => {
-                    self.at += at + 1;
+                    self.offset += offset + 1;
                     return Ok(out);
                 }
-                '\\' if quote == '"' => match escaped(&mut chars) {
+                '\\' if quote == '"' => match lex_escape(&mut chars) {
                     Some(c) => out.push(c),
                     None => {
-                        return self.wrong(
-                            start + at,
-                            "there is no such escape: write \\\\ for a backslash, or put the text between backticks",
+                        return self.error(
+                            start + offset,
+                            "invalid escape sequence; write \\\\ for a backslash, or put the string in \
+                             backticks",
                         );
                     }
                 },
                 c => out.push(c),
             }
         }
-        self.wrong(start, "the text has no closing quote")
+        self.error(start, "string has no closing quote")
     }
 
     /// Reads an integer, float or duration.
-    fn number(&mut self) -> Result<Word<'a>, ParseError> {
-        let (start, rest) = (self.at, self.rest());
-        let is_part = |c: char| c.is_alphanumeric() || c == '.';
-        let mut end = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
+    fn lex_number(&mut self) -> Result<TokenKind<'a>, ParseError> {
+        let (start, rest) = (self.offset, self.rest());
+        let is_token_char = |c: char| c.is_alphanumeric() || c == '.';
+        let mut end = rest.find(|c| !is_token_char(c)).unwrap_or(rest.len());
         // Include a signed exponent, as in `1e-9`.
         let mantissa = rest[..end].strip_suffix(['e', 'E']);
         if mantissa.is_some_and(|digits| digits.chars().all(|c| c.is_ascii_digit() || c == '.'))
@@ -174,27 +175,27 @@ impl<'a> Lexer<'a> {
             end += 1 + exponent.find(|c: char| !c.is_ascii_digit()).unwrap_or(exponent.len());
         }
         let text = &rest[..end];
-        self.at += end;
+        self.offset += end;
         let value = if text.bytes().all(|byte| byte.is_ascii_digit()) {
             match text.parse() {
                 Ok(number) => Value::Int(number),
                 Err(_) => {
-                    return self.wrong(start, format!("{text} is too large: whole numbers have 64 bits"));
+                    return self.error(start, format!("{text} is too large for a 64-bit integer"));
                 }
             }
         } else if let Some(number) = text.parse().ok().filter(|number: &f64| number.is_finite()) {
             Value::Float(number)
-        } else if let Some(nanos) = read_duration(text) {
+        } else if let Some(nanos) = parse_duration_literal(text) {
             Value::Duration(nanos)
         } else {
-            return self.wrong(start, format!("{text} is neither a number nor a duration such as 100ms"));
+            return self.error(start, format!("{text} is neither a number nor a duration such as 100ms"));
         };
-        Ok(Word::Value(value))
+        Ok(TokenKind::Value(value))
     }
 }
 
 /// Reads an escape sequence after its backslash and returns the character.
-fn escaped(chars: &mut std::str::CharIndices<'_>) -> Option<char> {
+fn lex_escape(chars: &mut std::str::CharIndices<'_>) -> Option<char> {
     let digits = match chars.next()?.1 {
         'n' => return Some('\n'),
         't' => return Some('\t'),
@@ -210,6 +211,6 @@ fn escaped(chars: &mut std::str::CharIndices<'_>) -> Option<char> {
         _ => return None,
     };
     let text: String = chars.by_ref().take(digits).map(|(_, c)| c).collect();
-    let is_whole = text.len() == digits;
-    is_whole.then(|| u32::from_str_radix(&text, 16).ok()).flatten().and_then(char::from_u32)
+    let is_complete = text.len() == digits;
+    is_complete.then(|| u32::from_str_radix(&text, 16).ok()).flatten().and_then(char::from_u32)
 }

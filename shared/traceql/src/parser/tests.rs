@@ -2,16 +2,16 @@
 
 use super::*;
 
-fn shown(text: &str) -> String {
+fn parse_and_print(text: &str) -> String {
     match parse(text) {
         Ok(query) => query.to_string(),
-        Err(error) => format!("refused: {error}"),
+        Err(error) => format!("rejected: {error}"),
     }
 }
 
 /// The printed form makes precedence explicit with parentheses and must parse back to the same tree.
 #[test]
-fn operators_bind_as_in_tempo() {
+fn operator_precedence_matches_tempo() {
     let cases = [
         ("", "{ true }"),
         ("{}", "{ true }"),
@@ -43,56 +43,58 @@ fn operators_bind_as_in_tempo() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(shown(text), expected, "{text}");
+        assert_eq!(parse_and_print(text), expected, "{text}");
         assert_eq!(parse(expected).unwrap(), parse(text).unwrap(), "{text}");
     }
 }
 
 #[test]
-fn errors_say_where_and_what() {
+fn errors_report_position_and_cause() {
     let cases = [
-        ("{", "character 2: found the end"),
-        ("{ .a = }", "character 8: found `}` where a field or a value should be"),
-        ("{\n .a = short }", "line 2, character 7: there is no field short"),
+        ("{", "character 2: expected a field or a value, found the end"),
+        ("{ .a = }", "character 8: expected a field or a value, found `}`"),
+        ("{\n .a = short }", "line 2, character 7: unknown field short"),
         ("{ name = true }", "character 3: name and true have different types"),
-        ("{ name }", "{ name } is no condition"),
+        ("{ name }", "{ name } is not a boolean expression"),
         ("{ status =~ \"e.*\" }", "different types"),
-        ("{ name =~ \"(\" }", "no regular expression"),
+        ("{ name =~ \"(\" }", "invalid regular expression"),
         ("{ name = nil }", "never nil"),
-        ("{ .a > nil }", "nil compares by"),
+        ("{ .a > nil }", "nil can only be compared with"),
         ("{ .a = 99999999999999999999 }", "too large"),
         ("{ .a = 5x }", "5x is neither a number nor a duration"),
         ("{ .a = \"b }", "no closing quote"),
-        ("{ .a = \"\\q\" }", "no such escape"),
-        ("{ span. = 1 }", "no name"),
-        ("{ parent.span. = 1 }", "no name"),
+        ("{ .a = \"\\q\" }", "invalid escape sequence"),
+        ("{ span. = 1 }", "missing attribute name"),
+        ("{ parent.span. = 1 }", "missing attribute name"),
         ("{ some(span, true) }", "`event` or `link`"),
-        ("{ some(event, 5) }", "some takes a condition"),
-        ("coalesce()", "no sets"),
+        ("{ some(event, 5) }", "some() requires a boolean expression"),
+        ("coalesce()", "cannot be the first stage"),
         ("{} | count()", "a comparison such as"),
         ("{} | count() > \"a\"", "a number or a duration"),
-        ("{} | avg(name) > 1", "name is no number"),
-        ("{} | by(5)", "names nothing"),
+        ("{} | avg(name) > 1", "name is not a number"),
+        ("{} | by(5)", "does not reference a span attribute"),
         ("{} | rate() by(.a, .b, .c, .d, .e, .f)", "at most 5"),
         ("{} | rate() | rate()", "`topk` or `bottomk`"),
         ("{} | rate() + 1", "found `+`"),
-        ("{} | compare({.a}) > 1", "nothing can follow compare()"),
+        ("{} | compare({.a}) > 1", "compare() must be the last stage"),
         ("{} | quantile_over_time(duration, 2)", "between 0 and 1"),
         ("{} with()", "the name of a hint"),
         ("rate()", "found `rate`"),
     ];
     for (text, expected) in cases {
-        let found = shown(text);
-        assert!(found.starts_with("refused") && found.contains(expected), "{text}: {found}");
+        let found = parse_and_print(text);
+        assert!(found.starts_with("rejected") && found.contains(expected), "{text}: {found}");
     }
-    let deep = |by: usize| format!("{{ {}true{} }}", "(".repeat(by), ")".repeat(by));
-    assert!(parse(&deep(90)).is_ok() && shown(&deep(200)).contains("more than 100 brackets"));
+    let deep = |depth: usize| format!("{{ {}true{} }}", "(".repeat(depth), ")".repeat(depth));
+    assert!(
+        parse(&deep(90)).is_ok() && parse_and_print(&deep(200)).contains("more than 100 levels of nesting")
+    );
     let long = format!("{{ {}true }}", "true && ".repeat(2000));
-    assert!(shown(&long).contains("more than 1000 operators"));
+    assert!(parse_and_print(&long).contains("more than 1000 operators"));
 }
 
 #[test]
-fn names_of_attributes_stand_alone_too() {
+fn parses_standalone_attribute_names() {
     let name = |text: &str| parse_attribute(text).map(|attribute| attribute.to_string()).ok();
     assert_eq!(name("resource.service.name").as_deref(), Some("resource.service.name"));
     assert_eq!(name(".a b").as_deref(), None);

@@ -4,29 +4,32 @@ use std::sync::Arc;
 
 use anyhow::{Error, Result};
 use futures::future::join_all;
-use tricord_model::{Labels, Sample, moment};
-use tricord_promql::value::Grid;
-use tricord_rules::{Dependencies, GroupState, Language, RuleGroup, Schedule, Settings, may_go_by_range};
+use tricord_model::{Labels, Sample, format_timestamp};
+use tricord_promql::value::EvalGrid;
+use tricord_rules::{
+    EvaluationSettings, GroupSchedule, GroupState, QueryLanguage, RuleDependencies, RuleGroup,
+    supports_range_evaluation,
+};
 use tricord_runtime::now_ms;
 
-use super::remote::{Remote, RequestError};
+use super::remote::{BackfillClient, RequestError};
 use super::response::EvaluationResult;
 use crate::cli::table;
 
 /// Maximum number of evaluations per range query, which is the API's limit on points per series.
-const MAX_ROUNDS: usize = 11_000;
+const MAX_BATCH_SIZE: usize = 11_000;
 /// Evaluations in the first batch, when the number of series is still unknown.
-const FIRST_ROUNDS: usize = 10;
+const INITIAL_BATCH_SIZE: usize = 10;
 /// Maximum number of evaluations per batch if each needs its own instant query.
-const MAX_SINGLE_ROUNDS: usize = 100;
+const MAX_INSTANT_BATCH_SIZE: usize = 100;
 /// The batch size adapts so that a response has about this many samples.
-const SAMPLES: usize = 200_000;
+const TARGET_SAMPLES_PER_QUERY: usize = 200_000;
 /// Buffered samples are written when they reach this count.
-const MAX_SAMPLES: usize = 20_000;
+const WRITE_BATCH_SAMPLES: usize = 20_000;
 /// Maximum number of concurrent instant queries.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_QUERIES: usize = 4;
 /// The cost of an evaluation by instant query, relative to one step of a range query.
-const SINGLE_COST: u64 = 50;
+const INSTANT_QUERY_COST: u64 = 50;
 
 /// The rules of a group to backfill, and their evaluation times.
 #[derive(Clone, Debug)]
@@ -36,195 +39,212 @@ pub(super) struct GroupPlan {
     pub(super) group: Arc<RuleGroup>,
     /// The indexes of the rules to evaluate.
     pub(super) rules: Vec<usize>,
-    pub(super) settings: Arc<Settings>,
-    pub(super) schedule: Schedule,
+    pub(super) settings: Arc<EvaluationSettings>,
+    pub(super) schedule: GroupSchedule,
     pub(super) first_ms: i64,
     pub(super) last_ms: i64,
 }
 
 impl GroupPlan {
     /// Returns the number of evaluations.
-    pub(super) fn rounds(&self) -> u64 {
-        if self.last_ms < self.first_ms { 0 } else { self.schedule.count(self.first_ms, self.last_ms) + 1 }
+    pub(super) fn evaluation_count(&self) -> u64 {
+        if self.last_ms < self.first_ms {
+            0
+        } else {
+            self.schedule.count_between(self.first_ms, self.last_ms) + 1
+        }
     }
 
     /// Returns the relative cost of the entire plan, for estimating the remaining time.
-    pub(super) fn work(&self) -> u64 {
-        let (order, by_range) = self.plan();
-        self.rounds().saturating_mul(order.iter().map(|at| self.cost(*at, by_range)).sum())
+    pub(super) fn total_cost(&self) -> u64 {
+        let (order, use_range_queries) = self.evaluation_order();
+        self.evaluation_count()
+            .saturating_mul(order.iter().map(|index| self.evaluation_cost(*index, use_range_queries)).sum())
     }
 
     /// Returns the relative cost of one evaluation of a rule.
-    fn cost(&self, rule: usize, by_range: bool) -> u64 {
-        let is_metric = |rule: &tricord_rules::Rule| rule.expression.language() == Language::PromQl;
-        if by_range && self.group.rules.get(rule).is_some_and(is_metric) { 1 } else { SINGLE_COST }
+    fn evaluation_cost(&self, rule: usize, use_range_queries: bool) -> u64 {
+        let is_promql = |rule: &tricord_rules::Rule| rule.expression.language() == QueryLanguage::PromQl;
+        if use_range_queries && self.group.rules.get(rule).is_some_and(is_promql) {
+            1
+        } else {
+            INSTANT_QUERY_COST
+        }
     }
 
     /// Returns the first evaluation time whose samples are not older than `time_ms`.
-    fn first_since(&self, time_ms: i64) -> i64 {
+    fn first_evaluation_since(&self, time_ms: i64) -> i64 {
         let offset_ms = self.group.query_offset_ms.unwrap_or(self.settings.query_offset_ms);
         self.schedule.at_or_after(time_ms.saturating_add(offset_ms))
     }
 
     /// Returns the rule indexes in evaluation order, and whether range queries can compute many evaluations
     /// at a time.
-    fn plan(&self) -> (Vec<usize>, bool) {
+    fn evaluation_order(&self) -> (Vec<usize>, bool) {
         let mut evaluated = (*self.group).clone();
-        evaluated.rules = self.rules.iter().filter_map(|at| self.group.rules.get(*at).cloned()).collect();
-        let order = Dependencies::of(&evaluated);
-        let order = order.batches().iter().flatten().filter_map(|at| self.rules.get(*at).copied());
-        (order.collect(), may_go_by_range(&evaluated))
+        evaluated.rules =
+            self.rules.iter().filter_map(|index| self.group.rules.get(*index).cloned()).collect();
+        let order = RuleDependencies::from_group(&evaluated);
+        let order = order.batches().iter().flatten().filter_map(|index| self.rules.get(*index).copied());
+        (order.collect(), supports_range_evaluation(&evaluated))
     }
 }
 
 /// A rule that failed in one or more evaluations, with the time and reason of the first failure.
 #[derive(Debug)]
-struct Failure {
+struct RuleFailure {
     rule: usize,
-    rounds: u64,
+    evaluations: u64,
     first_ms: i64,
-    why: String,
+    reason: String,
 }
 
-struct Backfiller<'a> {
-    remote: &'a Remote<'a>,
+struct GroupBackfiller<'a> {
+    remote: &'a BackfillClient<'a>,
     state: GroupState,
     step_ms: i64,
-    failures: Vec<Failure>,
+    failures: Vec<RuleFailure>,
     /// The number of evaluations in the next batch. The rule with the largest responses determines it.
-    at_once: usize,
+    batch_size: usize,
 }
 
 /// Backfills a group and returns one message per rule that failed. Skips samples older than `retention_ms`.
-pub(super) async fn write(
-    planned: &GroupPlan,
-    remote: &Remote<'_>,
-    keep_ms: Option<i64>,
+pub(super) async fn backfill_group(
+    plan: &GroupPlan,
+    remote: &BackfillClient<'_>,
+    retention_ms: Option<i64>,
 ) -> Result<Vec<String>> {
-    let (order, by_range) = planned.plan();
-    let schedule = planned.schedule;
-    let mut past = Backfiller {
+    let (order, use_range_queries) = plan.evaluation_order();
+    let schedule = plan.schedule;
+    let mut backfiller = GroupBackfiller {
         remote,
-        state: begin(planned, remote).await?,
+        state: initial_state(plan, remote).await?,
         step_ms: schedule.interval_ms(),
         failures: Vec::new(),
-        at_once: FIRST_ROUNDS,
+        batch_size: INITIAL_BATCH_SIZE,
     };
-    let mut next_ms = planned.first_ms;
-    while next_ms <= planned.last_ms {
+    let mut next_ms = plan.first_ms;
+    while next_ms <= plan.last_ms {
         // Skip evaluations that have fallen out of the retention period since the backfill started.
-        let oldest_ms =
-            keep_ms.map_or(next_ms, |keep_ms| planned.first_since(now_ms().saturating_sub(keep_ms)));
+        let oldest_ms = retention_ms.map_or(next_ms, |retention_ms| {
+            plan.first_evaluation_since(now_ms().saturating_sub(retention_ms))
+        });
         next_ms = next_ms.max(oldest_ms);
-        if next_ms > planned.last_ms {
+        if next_ms > plan.last_ms {
             break;
         }
-        let left = schedule.count(next_ms, planned.last_ms).saturating_add(1);
-        let most = if by_range { past.at_once } else { 1 };
-        let count = usize::try_from(left).unwrap_or(usize::MAX).min(most).max(1);
-        let rounds: Vec<i64> =
-            (0..count as i64).map(|round| next_ms + round * schedule.interval_ms()).collect();
-        past.at_once = rounds.len().saturating_mul(4).min(MAX_ROUNDS);
-        for at in &order {
-            past.rule(*at, &rounds).await?;
-            remote.progress.add_work(rounds.len() as u64 * planned.cost(*at, by_range));
+        let remaining = schedule.count_between(next_ms, plan.last_ms).saturating_add(1);
+        let max_count = if use_range_queries { backfiller.batch_size } else { 1 };
+        let count = usize::try_from(remaining).unwrap_or(usize::MAX).min(max_count).max(1);
+        let times_ms: Vec<i64> =
+            (0..count as i64).map(|step| next_ms + step * schedule.interval_ms()).collect();
+        backfiller.batch_size = times_ms.len().saturating_mul(4).min(MAX_BATCH_SIZE);
+        for index in &order {
+            backfiller.backfill_rule(*index, &times_ms).await?;
+            remote.progress.add_work(times_ms.len() as u64 * plan.evaluation_cost(*index, use_range_queries));
         }
-        remote.progress.add_rounds(rounds.len());
-        next_ms = schedule.after(rounds.last().copied().unwrap_or(next_ms));
+        remote.progress.add_evaluations(times_ms.len());
+        next_ms = schedule.after(times_ms.last().copied().unwrap_or(next_ms));
     }
-    Ok(past.failures.iter().map(|failure| failure.line(&planned.group)).collect())
+    Ok(backfiller.failures.iter().map(|failure| failure.describe(&plan.group)).collect())
 }
 
 /// Rebuilds the group's state from the series that the preceding evaluation wrote, so that series which
 /// disappear in the first evaluation get a staleness marker.
-async fn begin(planned: &GroupPlan, remote: &Remote<'_>) -> Result<GroupState> {
-    let (group, settings) = (Arc::clone(&planned.group), Arc::clone(&planned.settings));
-    let before_ms = planned.first_ms.saturating_sub(planned.schedule.interval_ms());
+async fn initial_state(plan: &GroupPlan, remote: &BackfillClient<'_>) -> Result<GroupState> {
+    let (group, settings) = (Arc::clone(&plan.group), Arc::clone(&plan.settings));
+    let before_ms = plan.first_ms.saturating_sub(plan.schedule.interval_ms());
     let time_ms = GroupState::new(Arc::clone(&group), Arc::clone(&settings)).query_time_ms(before_ms);
     let mut output = Vec::new();
     for selector in group.output_queries() {
-        let samples = remote.samples(&selector, time_ms).await;
+        let samples = remote.query_samples(&selector, time_ms).await;
         output.push(samples.map_err(Error::from)?);
     }
-    Ok(GroupState::rebuild(group, settings, &planned.schedule, before_ms, &output))
+    Ok(GroupState::rebuild(group, settings, &plan.schedule, before_ms, &output))
 }
 
-impl Backfiller<'_> {
+impl GroupBackfiller<'_> {
     /// Evaluates a rule at consecutive evaluation times and writes the results.
-    async fn rule(&mut self, at: usize, rounds_ms: &[i64]) -> Result<()> {
-        let results = self.ask(at, rounds_ms).await?;
+    async fn backfill_rule(&mut self, index: usize, eval_times_ms: &[i64]) -> Result<()> {
+        let results = self.query_rule(index, eval_times_ms).await?;
         let mut samples: Vec<(Labels, Sample)> = Vec::new();
-        for (round_ms, result) in rounds_ms.iter().zip(results) {
+        for (eval_time_ms, result) in eval_times_ms.iter().zip(results) {
             let no_templates = |_: &str| Err("only alerts have templates".to_owned());
-            let outcome = self.state.evaluate(at, *round_ms, result, &no_templates);
-            if let Some(why) = outcome.error() {
-                self.failed(at, *round_ms, why);
+            let outcome = self.state.evaluate(index, *eval_time_ms, result, &no_templates);
+            if let Some(reason) = outcome.error() {
+                self.record_failure(index, *eval_time_ms, reason);
             }
             samples.extend(outcome.timestamped_samples());
-            self.state.finish(outcome, Ok(()));
-            if samples.len() >= MAX_SAMPLES {
+            self.state.commit(outcome, Ok(()));
+            if samples.len() >= WRITE_BATCH_SAMPLES {
                 self.remote.write(&std::mem::take(&mut samples)).await?;
             }
         }
         self.remote.write(&samples).await
     }
 
-    async fn ask(&mut self, at: usize, rounds_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
+    async fn query_rule(&mut self, index: usize, eval_times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
         let group = Arc::clone(self.state.group());
-        let Some(rule) = group.rules.get(at) else { return Ok(Vec::new()) };
-        let (text, times_ms): (&str, Vec<i64>) =
-            (rule.expression.text(), rounds_ms.iter().map(|at| self.state.query_time_ms(*at)).collect());
+        let Some(rule) = group.rules.get(index) else { return Ok(Vec::new()) };
+        let (text, times_ms): (&str, Vec<i64>) = (
+            rule.expression.text(),
+            eval_times_ms.iter().map(|eval_time_ms| self.state.query_time_ms(*eval_time_ms)).collect(),
+        );
         match rule.expression.language() {
-            Language::PromQl => self.over_ranges(text, &times_ms).await,
-            language => self.one_by_one(language, text, &times_ms).await,
+            QueryLanguage::PromQl => self.run_range_queries(text, &times_ms).await,
+            language => self.run_instant_queries(language, text, &times_ms).await,
         }
     }
 
     /// Evaluates all timestamps with one range query. One failing step fails the entire query, so a failed
     /// range is bisected and retried.
-    async fn over_ranges(&mut self, text: &str, times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
-        let (mut left, mut results) = (vec![times_ms], Vec::with_capacity(times_ms.len()));
-        while let Some(part) = left.pop() {
-            let (Some(start_ms), Some(end_ms)) = (part.first().copied(), part.last().copied()) else {
+    async fn run_range_queries(&mut self, text: &str, times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
+        let (mut pending, mut results) = (vec![times_ms], Vec::with_capacity(times_ms.len()));
+        while let Some(batch) = pending.pop() {
+            let (Some(start_ms), Some(end_ms)) = (batch.first().copied(), batch.last().copied()) else {
                 continue;
             };
-            match self.remote.metrics(text, Grid { start_ms, end_ms, step_ms: self.step_ms }).await {
-                Ok(found) => results.extend(found),
-                Err(RequestError::Query(_)) if part.len() > 1 => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    left.extend([second, first]);
-                    self.at_once = self.at_once.min(first.len());
+            match self
+                .remote
+                .query_promql_range(text, EvalGrid { start_ms, end_ms, step_ms: self.step_ms })
+                .await
+            {
+                Ok(result) => results.extend(result),
+                Err(RequestError::Query(_)) if batch.len() > 1 => {
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    pending.extend([second, first]);
+                    self.batch_size = self.batch_size.min(first.len());
                 }
-                Err(RequestError::Query(why)) => results.push(Err(why)),
+                Err(RequestError::Query(reason)) => results.push(Err(reason)),
                 Err(RequestError::Permanent(error)) => return Err(error),
             }
         }
         let samples: usize = results.iter().flatten().map(Vec::len).sum();
-        let fitting = SAMPLES.saturating_mul(times_ms.len()) / samples.max(1);
-        self.at_once = self.at_once.min(fitting).max(1);
+        let batch_limit = TARGET_SAMPLES_PER_QUERY.saturating_mul(times_ms.len()) / samples.max(1);
+        self.batch_size = self.batch_size.min(batch_limit).max(1);
         Ok(results)
     }
 
     /// Runs one instant query per timestamp, because LogQL and TraceQL range queries align their steps
     /// differently.
-    async fn one_by_one(
+    async fn run_instant_queries(
         &mut self,
-        language: Language,
+        language: QueryLanguage,
         text: &str,
         times_ms: &[i64],
     ) -> Result<Vec<EvaluationResult>> {
-        self.at_once = self.at_once.min(MAX_SINGLE_ROUNDS);
+        self.batch_size = self.batch_size.min(MAX_INSTANT_BATCH_SIZE);
         let (remote, step_ms) = (self.remote, self.step_ms);
-        let ask = async |time_ms: i64| match language {
-            Language::TraceQl => remote.spans(text, time_ms, step_ms).await,
-            Language::LogQl | Language::PromQl => remote.logs(text, time_ms).await,
+        let query = async |time_ms: i64| match language {
+            QueryLanguage::TraceQl => remote.query_traceql(text, time_ms, step_ms).await,
+            QueryLanguage::LogQl | QueryLanguage::PromQl => remote.query_logql(text, time_ms).await,
         };
         let mut results = Vec::with_capacity(times_ms.len());
-        for part in times_ms.chunks(AT_ONCE) {
-            for answer in join_all(part.iter().map(|time_ms| ask(*time_ms))).await {
-                results.push(match answer {
-                    Ok(found) => found,
-                    Err(RequestError::Query(why)) => Err(why),
+        for batch in times_ms.chunks(MAX_CONCURRENT_QUERIES) {
+            for response in join_all(batch.iter().map(|time_ms| query(*time_ms))).await {
+                results.push(match response {
+                    Ok(result) => result,
+                    Err(RequestError::Query(reason)) => Err(reason),
                     Err(RequestError::Permanent(error)) => return Err(error),
                 });
             }
@@ -232,20 +252,29 @@ impl Backfiller<'_> {
         Ok(results)
     }
 
-    fn failed(&mut self, rule: usize, round_ms: i64, why: &str) {
+    fn record_failure(&mut self, rule: usize, eval_time_ms: i64, reason: &str) {
         match self.failures.iter_mut().find(|failure| failure.rule == rule) {
-            Some(failure) => failure.rounds += 1,
+            Some(failure) => failure.evaluations += 1,
             None => {
-                self.failures.push(Failure { rule, rounds: 1, first_ms: round_ms, why: why.to_owned() });
+                self.failures.push(RuleFailure {
+                    rule,
+                    evaluations: 1,
+                    first_ms: eval_time_ms,
+                    reason: reason.to_owned(),
+                });
             }
         }
     }
 }
 
-impl Failure {
-    fn line(&self, group: &RuleGroup) -> String {
+impl RuleFailure {
+    fn describe(&self, group: &RuleGroup) -> String {
         let name = group.rules.get(self.rule).map_or("", |rule| rule.name.as_str());
-        let (rounds, first) = (table::many(self.rounds, "round"), moment(self.first_ms));
-        format!("{name} of {} failed in {rounds}, first at {first}: {}", group.name, self.why)
+        let (evaluations, first) =
+            (table::format_count(self.evaluations, "evaluation"), format_timestamp(self.first_ms));
+        format!(
+            "rule {name} in group {} failed in {evaluations}, first at {first}: {}",
+            group.name, self.reason
+        )
     }
 }

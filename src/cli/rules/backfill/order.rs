@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tricord_rules::{Dependencies, RuleGroup};
+use tricord_rules::{RuleDependencies, RuleGroup};
 
 /// Rules of one group that are backfilled together.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,29 +13,30 @@ pub(super) struct RuleBatch {
     /// The indexes of the rules within the group.
     pub(super) rules: Vec<usize>,
     /// Whether the rules are part of a dependency cycle and therefore read rules that are backfilled later.
-    pub(super) in_circle: bool,
+    pub(super) in_cycle: bool,
 }
 
 /// Orders the selected rules by their dependencies. If possible, groups stay intact and in the given order.
 /// Mutually dependent groups are split, starting with the rules that do not depend on another pending group.
-pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
-    let places: Vec<(usize, usize)> = groups
+pub(super) fn order_batches(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
+    let locations: Vec<(usize, usize)> = groups
         .iter()
         .enumerate()
         .flat_map(|(group, (_, rules))| rules.iter().map(move |rule| (group, *rule)))
         .collect();
-    let reads = reads(groups, &places);
-    let mut left: BTreeSet<usize> = (0..places.len()).collect();
-    let mut parts = Vec::new();
-    while !left.is_empty() {
-        let of_group = |group: usize| {
-            let is_own = |at: &usize| places.get(*at).is_some_and(|(of, _)| *of == group);
-            left.iter().copied().filter(is_own).collect::<BTreeSet<usize>>()
+    let dependencies = rule_dependencies(groups, &locations);
+    let mut pending: BTreeSet<usize> = (0..locations.len()).collect();
+    let mut batches = Vec::new();
+    while !pending.is_empty() {
+        let pending_in_group = |group: usize| {
+            let is_in_group =
+                |index: &usize| locations.get(*index).is_some_and(|(rule_group, _)| *rule_group == group);
+            pending.iter().copied().filter(is_in_group).collect::<BTreeSet<usize>>()
         };
-        let (mut next, mut first) = (None, None);
+        let (mut next, mut cyclic_fallback) = (None, None);
         for group in 0..groups.len() {
-            let rules = of_group(group);
-            let ready = ready(&rules, &left, &reads);
+            let rules = pending_in_group(group);
+            let ready = ready_rules(&rules, &pending, &dependencies);
             if !ready.is_empty() && ready.len() == rules.len() {
                 next = Some((group, ready, false));
                 break;
@@ -43,49 +44,57 @@ pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
             if next.is_none() && !ready.is_empty() {
                 next = Some((group, ready, false));
             }
-            if first.is_none() && !rules.is_empty() {
-                first = Some((group, rules, true));
+            if cyclic_fallback.is_none() && !rules.is_empty() {
+                cyclic_fallback = Some((group, rules, true));
             }
         }
-        let Some((group, rules, in_circle)) = next.or(first) else { break };
-        left.retain(|at| !rules.contains(at));
-        let rules = rules.iter().filter_map(|at| places.get(*at).map(|(_, rule)| *rule)).collect();
-        parts.push(RuleBatch { group, rules, in_circle });
+        let Some((group, rules, in_cycle)) = next.or(cyclic_fallback) else { break };
+        pending.retain(|index| !rules.contains(index));
+        let rules = rules.iter().filter_map(|index| locations.get(*index).map(|(_, rule)| *rule)).collect();
+        batches.push(RuleBatch { group, rules, in_cycle });
     }
-    parts
+    batches
 }
 
 /// Returns the subset of `rules` that does not depend, directly or indirectly, on pending rules of other
 /// groups.
-fn ready(rules: &BTreeSet<usize>, left: &BTreeSet<usize>, reads: &[Vec<usize>]) -> BTreeSet<usize> {
+fn ready_rules(
+    rules: &BTreeSet<usize>,
+    pending: &BTreeSet<usize>,
+    dependencies: &[Vec<usize>],
+) -> BTreeSet<usize> {
     let mut ready = rules.clone();
     loop {
-        let waits = |at: &usize| {
-            reads.get(*at).into_iter().flatten().any(|read| left.contains(read) && !ready.contains(read))
+        let is_blocked = |index: &usize| {
+            dependencies
+                .get(*index)
+                .into_iter()
+                .flatten()
+                .any(|dependency| pending.contains(dependency) && !ready.contains(dependency))
         };
-        let waiting: Vec<usize> = ready.iter().copied().filter(waits).collect();
-        if waiting.is_empty() {
+        let blocked: Vec<usize> = ready.iter().copied().filter(is_blocked).collect();
+        if blocked.is_empty() {
             return ready;
         }
-        ready.retain(|at| !waiting.contains(at));
+        ready.retain(|index| !blocked.contains(index));
     }
 }
 
 /// Returns the dependencies of each selected rule. Rules of one group that record the same metric also count
 /// as dependencies: a series can move from one of them to another, so they must stay in one batch.
-fn reads(groups: &[(&RuleGroup, &[usize])], places: &[(usize, usize)]) -> Vec<Vec<usize>> {
+fn rule_dependencies(groups: &[(&RuleGroup, &[usize])], locations: &[(usize, usize)]) -> Vec<Vec<usize>> {
     let Some((first, _)) = groups.first() else { return Vec::new() };
     // Analyze all rules as if they were in one group.
-    let mut all = (*first).clone();
+    let mut combined = (*first).clone();
     let rule = |(group, rule): &(usize, usize)| groups.get(*group)?.0.rules.get(*rule).cloned();
-    all.rules = places.iter().filter_map(rule).collect();
-    let dependencies = Dependencies::of(&all);
-    let place = |at: usize| Some((places.get(at)?.0, &all.rules.get(at)?.name));
-    let with_alike = |at: usize| {
-        let alike = (0..places.len()).filter(|other| place(*other) == place(at));
-        dependencies.reads(at).chain(alike).collect()
+    combined.rules = locations.iter().filter_map(rule).collect();
+    let dependencies = RuleDependencies::from_group(&combined);
+    let output_key = |index: usize| Some((locations.get(index)?.0, &combined.rules.get(index)?.name));
+    let dependencies_of = |index: usize| {
+        let same_output = (0..locations.len()).filter(|other| output_key(*other) == output_key(index));
+        dependencies.inputs_of(index).chain(same_output).collect()
     };
-    (0..places.len()).map(with_alike).collect()
+    (0..locations.len()).map(dependencies_of).collect()
 }
 
 #[cfg(test)]
@@ -99,21 +108,23 @@ mod tests {
         let group = |rules: &&[(&str, &str)]| {
             let rule = |(name, expr): &(&str, &str)| format!("- {{record: {name}, expr: '{expr}'}}\n");
             let rules: String = rules.iter().map(rule).collect();
-            RuleGroup::read(&format!("name: g\nrules:\n{rules}")).unwrap()
+            RuleGroup::parse(&format!("name: g\nrules:\n{rules}")).unwrap()
         };
         let groups: Vec<RuleGroup> = groups.iter().map(group).collect();
-        let all: Vec<Vec<usize>> = groups.iter().map(|group| (0..group.rules.len()).collect()).collect();
-        let found = order(&groups.iter().zip(&all).map(|(group, all)| (group, &all[..])).collect::<Vec<_>>());
-        let part = |(group, rules, in_circle): &(usize, &[usize], bool)| RuleBatch {
+        let indexes: Vec<Vec<usize>> = groups.iter().map(|group| (0..group.rules.len()).collect()).collect();
+        let actual = order_batches(
+            &groups.iter().zip(&indexes).map(|(group, indexes)| (group, &indexes[..])).collect::<Vec<_>>(),
+        );
+        let batch = |(group, rules, in_cycle): &(usize, &[usize], bool)| RuleBatch {
             group: *group,
             rules: rules.to_vec(),
-            in_circle: *in_circle,
+            in_cycle: *in_cycle,
         };
-        assert_eq!(found, expected.iter().map(part).collect::<Vec<_>>());
+        assert_eq!(actual, expected.iter().map(batch).collect::<Vec<_>>());
     }
 
     #[test]
-    fn groups_come_behind_those_that_they_read() {
+    fn orders_groups_after_their_dependencies() {
         check(&[&[("a", "up")], &[("b", "up")]], &[(0, &[0], false), (1, &[0], false)]);
         check(
             &[&[("a", "up"), ("c", "b + d")], &[("b", "d")], &[("d", "up")]],
@@ -123,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_read_each_other_take_turns() {
+    fn interleaves_mutually_dependent_groups() {
         // `outside` depends on `band` in the other group, which depends on `level`.
         check(
             &[&[("level", "up"), ("outside", "level > band")], &[("band", "level * 2")]],
@@ -142,10 +153,11 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_are_not_evaluated_hold_up_nobody() {
-        let read = |rules: &str| RuleGroup::read(&format!("name: g\nrules: [{rules}]")).unwrap();
-        let (a, b) = (read("{record: a, expr: up}, {record: c, expr: b}"), read("{record: b, expr: c}"));
-        let found = order(&[(&a, &[0]), (&b, &[0])]);
-        assert!(found.len() == 2 && found.iter().all(|part| !part.in_circle), "{found:?}");
+    fn unselected_rules_do_not_create_cycles() {
+        let parse_group = |rules: &str| RuleGroup::parse(&format!("name: g\nrules: [{rules}]")).unwrap();
+        let (a, b) =
+            (parse_group("{record: a, expr: up}, {record: c, expr: b}"), parse_group("{record: b, expr: c}"));
+        let actual = order_batches(&[(&a, &[0]), (&b, &[0])]);
+        assert!(actual.len() == 2 && actual.iter().all(|batch| !batch.in_cycle), "{actual:?}");
     }
 }

@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 use anyhow::{Error, Result, anyhow, bail};
 use backon::{BackoffBuilder, ExponentialBuilder};
 use reqwest::{Response, StatusCode};
-use tricord_model::{Labels, Sample, moment};
-use tricord_promql::value::{Grid, QueryValue};
+use tricord_model::{Labels, Sample, format_timestamp};
+use tricord_promql::value::{EvalGrid, QueryValue};
 
-use super::progress::Progress;
+use super::progress::BackfillProgress;
 use super::remote_write;
 use super::response::{self, EvaluationResult};
-use crate::cli::client::Server;
+use crate::cli::client::ApiClient;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Upper limit on the delay that a `Retry-After` header can request.
-const MAX_WAIT: Duration = Duration::from_secs(300);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// Total time for which a request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
 /// Error messages from the server are truncated to this length.
-const MAX_ERROR: usize = 1000;
+const MAX_ERROR_CHARS: usize = 1000;
 /// Headers that mark a response as partial.
 const PARTIAL_RESPONSE_HEADERS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
 
@@ -36,76 +36,86 @@ pub(super) enum RequestError {
 }
 
 impl From<RequestError> for Error {
-    fn from(trouble: RequestError) -> Self {
-        match trouble {
-            RequestError::Query(why) => Self::msg(why),
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Query(message) => Self::msg(message),
             RequestError::Permanent(error) => error,
         }
     }
 }
 
 /// The clients that a backfill uses to query and write one group.
-pub(super) struct Remote<'a> {
+pub(super) struct BackfillClient<'a> {
     /// Queries the group's source tenants, which may differ from the tenant that owns the group.
-    pub(super) reader: Server,
+    pub(super) reader: ApiClient,
     /// Queries the tenant that owns the group.
-    pub(super) own: Server,
-    pub(super) writer: Server,
-    pub(super) progress: &'a Progress,
+    pub(super) tenant_reader: ApiClient,
+    pub(super) writer: ApiClient,
+    pub(super) progress: &'a BackfillProgress,
 }
 
 /// The parts of an HTTP response that determine whether to retry.
 struct HttpResponse {
     status: StatusCode,
-    wait: Option<Duration>,
-    lacks: bool,
+    retry_after: Option<Duration>,
+    is_partial: bool,
     /// `None` if the body exceeds [`MAX_RESPONSE_BYTES`].
     body: Option<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq)]
 enum RetryDecision {
-    Good,
+    Success,
     /// The same request may succeed later.
-    Later,
+    RetryLater,
     /// The request may be too expensive. Split its time range if possible, and otherwise retry.
-    Fewer,
+    SplitRange,
     /// The server rejected the query or could not evaluate it.
-    Query,
-    Never,
+    QueryFailed,
+    Abort,
 }
 
-impl Remote<'_> {
+impl BackfillClient<'_> {
     /// Evaluates a PromQL expression at each step of `grid`.
-    pub(super) async fn metrics(
+    pub(super) async fn query_promql_range(
         &self,
         text: &str,
-        grid: Grid,
+        grid: EvalGrid,
     ) -> Result<Vec<EvaluationResult>, RequestError> {
-        let (start, end, step) =
-            (moment(grid.start_ms), moment(grid.end_ms), format!("{}ms", grid.step_ms.max(1)));
-        let form = [
+        let (start, end, step) = (
+            format_timestamp(grid.start_ms),
+            format_timestamp(grid.end_ms),
+            format!("{}ms", grid.step_ms.max(1)),
+        );
+        let params = [
             ("query", text),
             ("start", &start),
             ("end", &end),
             ("step", &step),
             ("partial_response", "deny"),
         ];
-        let body = self.ask(grid.steps() > 1, || self.reader.metrics("query_range", &form)).await?;
-        response::of_range(&body, grid).map_err(|why| RequestError::Permanent(Error::msg(why)))
+        let body = self
+            .send_with_retries(grid.steps() > 1, || self.reader.post_prometheus_raw("query_range", &params))
+            .await?;
+        response::parse_range_response(&body, grid)
+            .map_err(|message| RequestError::Permanent(Error::msg(message)))
     }
 
     /// Evaluates a LogQL metric query at `time_ms`. A range query would align its timestamps to multiples of
     /// the step.
-    pub(super) async fn logs(&self, text: &str, time_ms: i64) -> Result<EvaluationResult, RequestError> {
-        let time = moment(time_ms);
-        let form = [("query", text), ("time", &time), ("partial_response", "deny")];
-        let body = self.ask(false, || self.reader.logs("query", &form)).await?;
-        Ok(response::of_instant(&body))
+    pub(super) async fn query_logql(
+        &self,
+        text: &str,
+        time_ms: i64,
+    ) -> Result<EvaluationResult, RequestError> {
+        let time = format_timestamp(time_ms);
+        let params = [("query", text), ("time", &time), ("partial_response", "deny")];
+        let body = self.send_with_retries(false, || self.reader.post_loki_raw("query", &params)).await?;
+        Ok(response::parse_instant_response(&body))
     }
 
     /// Evaluates a TraceQL metric query over the step that ends at `time_ms`.
-    pub(super) async fn spans(
+    pub(super) async fn query_traceql(
         &self,
         text: &str,
         time_ms: i64,
@@ -114,16 +124,24 @@ impl Remote<'_> {
         let nanos = |ms: i64| ms.saturating_mul(1_000_000).to_string();
         let (start, end) = (nanos(time_ms.saturating_sub(step_ms)), nanos(time_ms));
         let parameters = [("q", text), ("start", &start), ("end", &end), ("partial_response", "deny")];
-        let body = self.ask(false, || self.reader.spans("metrics/query", &parameters)).await?;
-        Ok(response::of_spans(&body))
+        let body =
+            self.send_with_retries(false, || self.reader.get_tempo_raw("metrics/query", &parameters)).await?;
+        Ok(response::parse_traceql_response(&body))
     }
 
     /// Returns the raw samples of a range selector at `time_ms`.
-    pub(super) async fn samples(&self, selector: &str, time_ms: i64) -> Result<QueryValue, RequestError> {
-        let time = moment(time_ms);
-        let form = [("query", selector), ("time", &time), ("partial_response", "deny")];
-        let body = self.ask(false, || self.own.metrics("query", &form)).await?;
-        response::of_samples(&body).map_err(|why| RequestError::Permanent(Error::msg(why)))
+    pub(super) async fn query_samples(
+        &self,
+        selector: &str,
+        time_ms: i64,
+    ) -> Result<QueryValue, RequestError> {
+        let time = format_timestamp(time_ms);
+        let params = [("query", selector), ("time", &time), ("partial_response", "deny")];
+        let body = self
+            .send_with_retries(false, || self.tenant_reader.post_prometheus_raw("query", &params))
+            .await?;
+        response::parse_samples_response(&body)
+            .map_err(|message| RequestError::Permanent(Error::msg(message)))
     }
 
     /// Sends samples with remote write.
@@ -131,11 +149,11 @@ impl Remote<'_> {
         if samples.is_empty() {
             return Ok(());
         }
-        let body = remote_write::body(samples)?;
-        match self.ask(false, || self.writer.write(body.clone())).await {
+        let body = remote_write::encode_request(samples)?;
+        match self.send_with_retries(false, || self.writer.remote_write(body.clone())).await {
             Ok(_) => {}
-            Err(RequestError::Query(why)) => bail!("results are refused: {why}"),
-            Err(RequestError::Permanent(error)) => return Err(error.context("results cannot be written")),
+            Err(RequestError::Query(message)) => bail!("the server rejected the results: {message}"),
+            Err(RequestError::Permanent(error)) => return Err(error.context("cannot write the results")),
         }
         self.progress.add_samples(samples.len());
         Ok(())
@@ -143,12 +161,12 @@ impl Remote<'_> {
 
     /// Sends a request and retries transient failures for up to [`RETRY_TIMEOUT`]. If `can_split` is set, a
     /// request that may be too expensive fails immediately, so that the caller can split its range.
-    async fn ask(
+    async fn send_with_retries(
         &self,
-        may_be_fewer: bool,
+        can_split: bool,
         send: impl AsyncFn() -> Result<Response>,
     ) -> Result<Vec<u8>, RequestError> {
-        let (began, mut told) = (Instant::now(), false);
+        let (started, mut has_reported) = (Instant::now(), false);
         let mut backoff = ExponentialBuilder::new()
             .with_min_delay(INITIAL_BACKOFF)
             .with_max_delay(MAX_BACKOFF)
@@ -156,46 +174,52 @@ impl Remote<'_> {
             .build();
         loop {
             let received = async { receive(send().await?).await };
-            let (verdict, why, wait) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await {
-                Err(_) => {
-                    (RetryDecision::Fewer, format!("no answer in {} s", REQUEST_TIMEOUT.as_secs()), None)
-                }
-                Ok(Err(error)) => (RetryDecision::Later, format!("{error:#}"), None),
-                Ok(Ok(received)) => match (received.verdict(), received) {
-                    (RetryDecision::Good, HttpResponse { body: Some(body), .. }) => return Ok(body),
-                    (verdict, received) => (verdict, received.why(), received.wait),
+            let (decision, message, retry_after) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await
+            {
+                Err(_) => (
+                    RetryDecision::SplitRange,
+                    format!("request timed out after {} s", REQUEST_TIMEOUT.as_secs()),
+                    None,
+                ),
+                Ok(Err(error)) => (RetryDecision::RetryLater, format!("{error:#}"), None),
+                Ok(Ok(received)) => match (received.retry_decision(), received) {
+                    (RetryDecision::Success, HttpResponse { body: Some(body), .. }) => return Ok(body),
+                    (decision, received) => (decision, received.error_message(), received.retry_after),
                 },
             };
-            match verdict {
-                RetryDecision::Query => return Err(RequestError::Query(why)),
-                RetryDecision::Fewer if may_be_fewer => return Err(RequestError::Query(why)),
-                RetryDecision::Never => return Err(RequestError::Permanent(Error::msg(why))),
-                RetryDecision::Good | RetryDecision::Later | RetryDecision::Fewer => {}
+            match decision {
+                RetryDecision::QueryFailed => return Err(RequestError::Query(message)),
+                RetryDecision::SplitRange if can_split => return Err(RequestError::Query(message)),
+                RetryDecision::Abort => return Err(RequestError::Permanent(Error::msg(message))),
+                RetryDecision::Success | RetryDecision::RetryLater | RetryDecision::SplitRange => {}
             }
-            if began.elapsed() > RETRY_TIMEOUT {
+            if started.elapsed() > RETRY_TIMEOUT {
                 let minutes = RETRY_TIMEOUT.as_secs() / 60;
                 return Err(RequestError::Permanent(anyhow!(
-                    "{why}; that has been so for {minutes} minutes"
+                    "{message}; still failing after {minutes} minutes of retries"
                 )));
             }
-            if !std::mem::replace(&mut told, true) {
-                self.progress.say(&format!("it waits, and tries again: {why}"));
+            if !std::mem::replace(&mut has_reported, true) {
+                self.progress.print_message(&format!("request failed, retrying: {message}"));
             }
             let delay = backoff.next().unwrap_or(MAX_BACKOFF);
-            tokio::time::sleep(wait.unwrap_or(delay)).await;
+            tokio::time::sleep(retry_after.unwrap_or(delay)).await;
         }
     }
 }
 
 /// Sends an empty write to detect a missing permission or an incorrect URL before any results are computed.
-pub(super) async fn check_writes(writer: &Server) -> Result<()> {
-    let received = receive(writer.write(remote_write::body(&[])?).await?).await?;
+pub(super) async fn check_write_access(writer: &ApiClient) -> Result<()> {
+    let received = receive(writer.remote_write(remote_write::encode_request(&[])?).await?).await?;
     match received.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            bail!("writing is refused: {}", received.why())
+            bail!("write access denied: {}", received.error_message())
         }
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
-            bail!("results cannot be written there: {}; --write-url names an ingester", received.why())
+            bail!(
+                "the server does not accept writes: {}; set --write-url to an ingester",
+                received.error_message()
+            )
         }
         _ => Ok(()),
     }
@@ -203,9 +227,10 @@ pub(super) async fn check_writes(writer: &Server) -> Result<()> {
 
 async fn receive(mut response: Response) -> Result<HttpResponse> {
     let headers = response.headers();
-    let wait = headers.get("retry-after").and_then(|wait| wait.to_str().ok()?.trim().parse().ok());
-    let wait = wait.map(|seconds| Duration::from_secs(seconds).min(MAX_WAIT));
-    let (status, lacks) =
+    let retry_after =
+        headers.get("retry-after").and_then(|retry_after| retry_after.to_str().ok()?.trim().parse().ok());
+    let retry_after = retry_after.map(|seconds| Duration::from_secs(seconds).min(MAX_RETRY_AFTER));
+    let (status, is_partial) =
         (response.status(), PARTIAL_RESPONSE_HEADERS.iter().any(|name| headers.contains_key(*name)));
     let mut body = Some(Vec::new());
     while let Some(bytes) = &mut body
@@ -216,38 +241,38 @@ async fn receive(mut response: Response) -> Result<HttpResponse> {
             body = None;
         }
     }
-    Ok(HttpResponse { status, wait, lacks, body })
+    Ok(HttpResponse { status, retry_after, is_partial, body })
 }
 
 impl HttpResponse {
-    fn error(&self) -> serde_json::Value {
+    fn json_body(&self) -> serde_json::Value {
         serde_json::from_slice(self.body.as_deref().unwrap_or_default()).unwrap_or_default()
     }
 
-    fn verdict(&self) -> RetryDecision {
+    fn retry_decision(&self) -> RetryDecision {
         match self.status.as_u16() {
-            _ if self.body.is_none() => RetryDecision::Fewer,
-            200..=299 if self.lacks => RetryDecision::Later,
-            200..=299 => RetryDecision::Good,
-            400 | 422 => RetryDecision::Query,
-            503 if self.error()["errorType"] == "timeout" => RetryDecision::Fewer,
-            500 | 504 => RetryDecision::Fewer,
-            408 | 425 | 429 | 499 | 501.. => RetryDecision::Later,
-            _ => RetryDecision::Never,
+            _ if self.body.is_none() => RetryDecision::SplitRange,
+            200..=299 if self.is_partial => RetryDecision::RetryLater,
+            200..=299 => RetryDecision::Success,
+            400 | 422 => RetryDecision::QueryFailed,
+            503 if self.json_body()["errorType"] == "timeout" => RetryDecision::SplitRange,
+            500 | 504 => RetryDecision::SplitRange,
+            408 | 425 | 429 | 499 | 501.. => RetryDecision::RetryLater,
+            _ => RetryDecision::Abort,
         }
     }
 
     /// Describes why the response is unusable.
-    fn why(&self) -> String {
+    fn error_message(&self) -> String {
         let Some(body) = &self.body else {
-            return format!("the answer has more than {} MiB", MAX_RESPONSE_BYTES >> 20);
+            return format!("the response exceeds the limit of {} MiB", MAX_RESPONSE_BYTES >> 20);
         };
         if self.status.is_success() {
-            return "the answer lacks the data of some shards".to_owned();
+            return "the response is missing data from some shards".to_owned();
         }
-        let (read, text) = (self.error(), String::from_utf8_lossy(body));
-        let text = read["error"].as_str().unwrap_or(text.trim());
-        format!("{} ({})", text.chars().take(MAX_ERROR).collect::<String>(), self.status)
+        let (json, text) = (self.json_body(), String::from_utf8_lossy(body));
+        let text = json["error"].as_str().unwrap_or(text.trim());
+        format!("{} ({})", text.chars().take(MAX_ERROR_CHARS).collect::<String>(), self.status)
     }
 }
 
@@ -256,24 +281,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_told_apart_by_what_helps() {
+    fn classifies_responses_for_retry() {
         let timeout = r#"{"status":"error","errorType":"timeout","error":"query timed out"}"#;
         let missing = r#"{"status":"error","errorType":"unavailable","error":"shard 3 is missing"}"#;
-        for (status, lacks, body, expected) in [
-            (200, false, Some("{}"), RetryDecision::Good),
-            (204, false, Some(""), RetryDecision::Good),
-            (200, true, Some("{}"), RetryDecision::Later),
-            (200, false, None, RetryDecision::Fewer),
-            (422, false, Some("{}"), RetryDecision::Query),
-            (503, false, Some(timeout), RetryDecision::Fewer),
-            (503, false, Some(missing), RetryDecision::Later),
-            (429, false, Some("slow down"), RetryDecision::Later),
-            (401, false, Some(""), RetryDecision::Never),
-            (404, false, Some(""), RetryDecision::Never),
+        for (status, is_partial, body, expected) in [
+            (200, false, Some("{}"), RetryDecision::Success),
+            (204, false, Some(""), RetryDecision::Success),
+            (200, true, Some("{}"), RetryDecision::RetryLater),
+            (200, false, None, RetryDecision::SplitRange),
+            (422, false, Some("{}"), RetryDecision::QueryFailed),
+            (503, false, Some(timeout), RetryDecision::SplitRange),
+            (503, false, Some(missing), RetryDecision::RetryLater),
+            (429, false, Some("slow down"), RetryDecision::RetryLater),
+            (401, false, Some(""), RetryDecision::Abort),
+            (404, false, Some(""), RetryDecision::Abort),
         ] {
             let (status, body) = (StatusCode::from_u16(status).unwrap(), body.map(|body| body.into()));
-            let received = HttpResponse { status, wait: None, lacks, body };
-            assert_eq!(received.verdict(), expected, "{status} {}", received.why());
+            let received = HttpResponse { status, retry_after: None, is_partial, body };
+            assert_eq!(received.retry_decision(), expected, "{status} {}", received.error_message());
         }
     }
 }

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use prost::Message;
-use tricord_model::{Labels, Value};
+use tricord_model::{Labels, SampleValue};
 
 #[derive(Clone, PartialEq, Message)]
 struct WriteRequest {
     #[prost(message, repeated, tag = "1")]
-    series: Vec<Series>,
+    series: Vec<TimeSeries>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Series {
+struct TimeSeries {
     #[prost(message, repeated, tag = "1")]
-    labels: Vec<Label>,
+    labels: Vec<ProtoLabel>,
     #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
+    samples: Vec<ProtoSample>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Label {
+struct ProtoLabel {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -29,7 +29,7 @@ struct Label {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Sample {
+struct ProtoSample {
     // Optional, because protobuf would otherwise omit -0 as the default value.
     #[prost(double, optional, tag = "1")]
     value: Option<f64>,
@@ -38,27 +38,29 @@ struct Sample {
 }
 
 /// Encodes samples as a remote write request body. The samples of each series must be in timestamp order.
-pub(super) fn body(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
-    let mut series: BTreeMap<&Labels, Vec<Sample>> = BTreeMap::new();
+pub(super) fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
+    let mut series: BTreeMap<&Labels, Vec<ProtoSample>> = BTreeMap::new();
     for (labels, sample) in samples {
         // Histograms never occur here, because they cannot be rebuilt from JSON query responses.
-        if let Value::Float(value) = sample.value {
-            series.entry(labels).or_default().push(Sample { value: Some(value), t_ms: sample.t_ms });
+        if let SampleValue::Float(value) = sample.value {
+            series.entry(labels).or_default().push(ProtoSample { value: Some(value), t_ms: sample.t_ms });
         }
     }
-    let label = |(name, value): (&str, &str)| Label { name: name.to_owned(), value: value.to_owned() };
+    let label = |(name, value): (&str, &str)| ProtoLabel { name: name.to_owned(), value: value.to_owned() };
     let series = series
         .into_iter()
-        .map(|(labels, samples)| Series { labels: labels.iter().map(label).collect(), samples });
+        .map(|(labels, samples)| TimeSeries { labels: labels.iter().map(label).collect(), samples });
     let request = WriteRequest { series: series.collect() };
-    snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).context("the results cannot be packed")
+    snap::raw::Encoder::new()
+        .compress_vec(&request.encode_to_vec())
+        .context("cannot compress the remote write request")
 }
 
 /// Decodes a request body into the metric name, timestamp and value bits of each sample.
 #[cfg(test)]
-pub(super) fn read(body: &[u8]) -> Vec<(String, i64, u64)> {
-    let read = WriteRequest::decode(&*snap::raw::Decoder::new().decompress_vec(body).unwrap()).unwrap();
-    let of_series = |series: Series| {
+pub(super) fn decode_request(body: &[u8]) -> Vec<(String, i64, u64)> {
+    let request = WriteRequest::decode(&*snap::raw::Decoder::new().decompress_vec(body).unwrap()).unwrap();
+    let series_samples = |series: TimeSeries| {
         let name = series.labels.iter().find(|label| label.name == tricord_model::METRIC_NAME).unwrap();
         let name = name.value.clone();
         series
@@ -66,7 +68,7 @@ pub(super) fn read(body: &[u8]) -> Vec<(String, i64, u64)> {
             .into_iter()
             .map(move |sample| (name.clone(), sample.t_ms, sample.value.unwrap().to_bits()))
     };
-    read.series.into_iter().flat_map(of_series).collect()
+    request.series.into_iter().flat_map(series_samples).collect()
 }
 
 #[cfg(test)]
@@ -76,11 +78,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_stand_by_their_series_and_keep_their_bits() {
+    fn groups_samples_by_series_and_preserves_float_bits() {
         let labels = |name| Labels::from_pairs([("__name__", name), ("a", "b")]);
         let sample = |name, t_ms, value| (labels(name), tricord_model::Sample::float(t_ms, value));
-        let sent = body(&[sample("y", 1, -0.0), sample("x", 1, 2.0), sample("y", 2, STALE_NAN)]).unwrap();
+        let encoded =
+            encode_request(&[sample("y", 1, -0.0), sample("x", 1, 2.0), sample("y", 2, STALE_NAN)]).unwrap();
         let expected = [("x", 1, 2.0_f64), ("y", 1, -0.0), ("y", 2, STALE_NAN)];
-        assert_eq!(read(&sent), expected.map(|(name, t_ms, value)| (name.to_owned(), t_ms, value.to_bits())));
+        assert_eq!(
+            decode_request(&encoded),
+            expected.map(|(name, t_ms, value)| (name.to_owned(), t_ms, value.to_bits()))
+        );
     }
 }

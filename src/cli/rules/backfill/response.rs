@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tricord_model::{Labels, Points, Sample};
-use tricord_promql::value::{Grid, QueryValue};
-use tricord_rules::Element;
+use tricord_model::{Labels, Sample, SeriesPoints};
+use tricord_promql::value::{EvalGrid, QueryValue};
+use tricord_rules::VectorElement;
 
 /// The result of one evaluation of a rule's expression, or an error message.
-pub(super) type EvaluationResult = Result<Vec<Element>, String>;
+pub(super) type EvaluationResult = Result<Vec<VectorElement>, String>;
 
 /// JSON responses describe native histograms in a lossy form, so they cannot be written back.
-const NATIVE: &str = "it yields native histograms, which cannot be written by this command";
+const NATIVE_HISTOGRAM_ERROR: &str = "the result contains native histograms, which cannot be backfilled";
 
 #[derive(Deserialize)]
-struct Answer {
-    data: Data,
+struct QueryResponse {
+    data: ResultData,
 }
 
 #[derive(Deserialize)]
 #[serde(tag = "resultType", content = "result", rename_all = "lowercase")]
-enum Data {
-    Matrix(Vec<Series>),
-    Vector(Vec<Single>),
+enum ResultData {
+    Matrix(Vec<MatrixSeries>),
+    Vector(Vec<VectorSample>),
     Scalar((f64, String)),
 }
 
 #[derive(Deserialize)]
-struct Series {
+struct MatrixSeries {
     metric: BTreeMap<String, String>,
     #[serde(default)]
     values: Vec<(f64, String)>,
@@ -37,174 +37,181 @@ struct Series {
 }
 
 #[derive(Deserialize)]
-struct Single {
+struct VectorSample {
     metric: BTreeMap<String, String>,
     value: Option<(f64, String)>,
 }
 
 /// Parses a range query response into one result per step of `grid`.
-pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<EvaluationResult>, String> {
-    let Data::Matrix(matrix) = read(body)? else {
-        return Err("the answer of a range query is no matrix".to_owned());
+pub(super) fn parse_range_response(body: &[u8], grid: EvalGrid) -> Result<Vec<EvaluationResult>, String> {
+    let ResultData::Matrix(matrix) = parse_data(body)? else {
+        return Err("the range query response is not a matrix".to_owned());
     };
     let mut results: Vec<EvaluationResult> = vec![Ok(Vec::new()); grid.steps()];
     for series in matrix {
-        let labels = labels(&series.metric);
+        let labels = to_labels(&series.metric);
         for (seconds, text) in &series.values {
-            let value = number(text)?;
-            if let Ok(found) = result_at(&mut results, grid, *seconds)? {
-                found.push(Element::float(labels.clone(), value));
+            let value = parse_value(text)?;
+            if let Ok(elements) = result_at(&mut results, grid, *seconds)? {
+                elements.push(VectorElement::float(labels.clone(), value));
             }
         }
         for (seconds, _) in &series.histograms {
-            *result_at(&mut results, grid, *seconds)? = Err(NATIVE.to_owned());
+            *result_at(&mut results, grid, *seconds)? = Err(NATIVE_HISTOGRAM_ERROR.to_owned());
         }
     }
     Ok(results)
 }
 
 /// Parses an instant query response.
-pub(super) fn of_instant(body: &[u8]) -> EvaluationResult {
-    match read(body)? {
-        Data::Scalar((_, text)) => Ok(vec![Element::float(Labels::empty(), number(&text)?)]),
-        Data::Vector(vector) => {
-            let one = |single: Single| match single.value {
-                Some((_, text)) => Ok(Element::float(labels(&single.metric), number(&text)?)),
-                None => Err(NATIVE.to_owned()),
+pub(super) fn parse_instant_response(body: &[u8]) -> EvaluationResult {
+    match parse_data(body)? {
+        ResultData::Scalar((_, text)) => Ok(vec![VectorElement::float(Labels::empty(), parse_value(&text)?)]),
+        ResultData::Vector(vector) => {
+            let to_element = |sample: VectorSample| match sample.value {
+                Some((_, text)) => Ok(VectorElement::float(to_labels(&sample.metric), parse_value(&text)?)),
+                None => Err(NATIVE_HISTOGRAM_ERROR.to_owned()),
             };
-            vector.into_iter().map(one).collect()
+            vector.into_iter().map(to_element).collect()
         }
-        Data::Matrix(_) => Err("the answer of an instant query is a matrix".to_owned()),
+        ResultData::Matrix(_) => {
+            Err("the instant query response is a matrix; expected a vector or scalar".to_owned())
+        }
     }
 }
 
 /// Parses a TraceQL instant query response, formatting label values as the ruler does.
-pub(super) fn of_spans(body: &[u8]) -> EvaluationResult {
+pub(super) fn parse_traceql_response(body: &[u8]) -> EvaluationResult {
     #[derive(Deserialize)]
-    struct Answer {
+    struct TempoResponse {
         #[serde(default)]
-        series: Vec<Line>,
+        series: Vec<TempoSeries>,
     }
     #[derive(Deserialize)]
-    struct Line {
+    struct TempoSeries {
         #[serde(default)]
-        labels: Vec<Label>,
+        labels: Vec<TempoLabel>,
         value: Option<f64>,
     }
     #[derive(Deserialize)]
-    struct Label {
+    struct TempoLabel {
         key: String,
         value: BTreeMap<String, serde_json::Value>,
     }
-    let text = |label: &Label| match label.value.first_key_value() {
+    let text = |label: &TempoLabel| match label.value.first_key_value() {
         Some((_, serde_json::Value::String(text))) => text.clone(),
         // JSON drops the decimal point of integral doubles, so restore it.
         Some((kind, value)) if kind == "doubleValue" => format!("{:?}", value.as_f64().unwrap_or(f64::NAN)),
         Some((_, value)) => value.to_string(),
         None => "nil".to_owned(),
     };
-    let answer: Answer =
-        serde_json::from_slice(body).map_err(|error| format!("the answer cannot be read: {error}"))?;
-    let one = |line: Line| {
-        let labels = line.labels.iter().map(|label| (label.key.clone(), text(label))).collect();
-        Some(Element::float(self::labels(&labels), line.value?))
+    let response: TempoResponse =
+        serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
+    let to_element = |series: TempoSeries| {
+        let labels = series.labels.iter().map(|label| (label.key.clone(), text(label))).collect();
+        Some(VectorElement::float(self::to_labels(&labels), series.value?))
     };
-    Ok(answer.series.into_iter().filter_map(one).collect())
+    Ok(response.series.into_iter().filter_map(to_element).collect())
 }
 
 /// Parses the response to an instant query of a range selector. Native histogram series keep only their
 /// labels.
-pub(super) fn of_samples(body: &[u8]) -> Result<QueryValue, String> {
-    let Data::Matrix(matrix) = read(body)? else {
-        return Err("the answer for a range is no matrix".to_owned());
+pub(super) fn parse_samples_response(body: &[u8]) -> Result<QueryValue, String> {
+    let ResultData::Matrix(matrix) = parse_data(body)? else {
+        return Err("the response to a range selector is not a matrix".to_owned());
     };
     let series = matrix.into_iter().map(|series| {
-        let sample = |(seconds, text): &(f64, String)| Ok(Sample::float(millis(*seconds), number(text)?));
-        let points = series.values.iter().map(sample).collect::<Result<Points, String>>()?;
-        Ok((labels(&series.metric), points))
+        let sample =
+            |(seconds, text): &(f64, String)| Ok(Sample::float(seconds_to_ms(*seconds), parse_value(text)?));
+        let points = series.values.iter().map(sample).collect::<Result<SeriesPoints, String>>()?;
+        Ok((to_labels(&series.metric), points))
     });
     Ok(QueryValue::Matrix(series.collect::<Result<_, String>>()?))
 }
 
-fn read(body: &[u8]) -> Result<Data, String> {
-    let read: Result<Answer, _> = serde_json::from_slice(body);
-    read.map(|answer| answer.data).map_err(|error| format!("the answer cannot be read: {error}"))
+fn parse_data(body: &[u8]) -> Result<ResultData, String> {
+    let parsed: Result<QueryResponse, _> = serde_json::from_slice(body);
+    parsed.map(|response| response.data).map_err(|error| format!("cannot parse the response: {error}"))
 }
 
-fn labels(metric: &BTreeMap<String, String>) -> Labels {
+fn to_labels(metric: &BTreeMap<String, String>) -> Labels {
     Labels::from_pairs(metric.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
-fn number(text: &str) -> Result<f64, String> {
-    text.parse().map_err(|_| format!("the answer has {text:?} for a number"))
+fn parse_value(text: &str) -> Result<f64, String> {
+    text.parse().map_err(|_| format!("the response contains the invalid sample value {text:?}"))
 }
 
-fn millis(seconds: f64) -> i64 {
+fn seconds_to_ms(seconds: f64) -> i64 {
     (seconds * 1000.0).round() as i64
 }
 
 fn result_at(
     results: &mut [EvaluationResult],
-    grid: Grid,
+    grid: EvalGrid,
     seconds: f64,
 ) -> Result<&mut EvaluationResult, String> {
-    let behind_ms = millis(seconds).saturating_sub(grid.start_ms);
-    let step = usize::try_from(behind_ms / grid.step_ms.max(1)).ok();
-    let found = step.filter(|_| behind_ms % grid.step_ms.max(1) == 0).and_then(|step| results.get_mut(step));
-    found.ok_or_else(|| format!("the answer has a value at {seconds}, which was not asked for"))
+    let offset_ms = seconds_to_ms(seconds).saturating_sub(grid.start_ms);
+    let step = usize::try_from(offset_ms / grid.step_ms.max(1)).ok();
+    let slot = step.filter(|_| offset_ms % grid.step_ms.max(1) == 0).and_then(|step| results.get_mut(step));
+    slot.ok_or_else(|| format!("the response contains a sample at {seconds}, which is not a requested step"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const GRID: Grid = Grid { start_ms: 1_700_000_000_123, end_ms: 1_700_000_060_123, step_ms: 30_000 };
+    const GRID: EvalGrid =
+        EvalGrid { start_ms: 1_700_000_000_123, end_ms: 1_700_000_060_123, step_ms: 30_000 };
 
     #[test]
-    fn each_round_has_its_result() {
+    fn splits_matrix_by_evaluation_time() {
         let body = r#"{"status":"success","data":{"resultType":"matrix","result":[
             {"metric":{"a":"1"},"values":[[1700000000.123,"1"],[1700000060.123,"+Inf"]]},
             {"metric":{"a":"2"},"values":[[1700000060.123,"-0.1"]]}],"stats":{}},"infos":["x"]}"#;
-        let found = of_range(body.as_bytes(), GRID).unwrap();
-        let element = |a: &str, value| Element::float(Labels::from_pairs([("a", a)]), value);
+        let actual = parse_range_response(body.as_bytes(), GRID).unwrap();
+        let element = |a: &str, value| VectorElement::float(Labels::from_pairs([("a", a)]), value);
         let last = vec![element("1", f64::INFINITY), element("2", -0.1)];
-        assert_eq!(found, [Ok(vec![element("1", 1.0)]), Ok(vec![]), Ok(last)]);
+        assert_eq!(actual, [Ok(vec![element("1", 1.0)]), Ok(vec![]), Ok(last)]);
     }
 
     #[test]
-    fn a_round_with_a_native_histogram_has_none() {
+    fn native_histogram_fails_only_its_evaluation() {
         let body = r#"{"data":{"resultType":"matrix","result":[
             {"metric":{},"values":[[1700000000.123,"1"]],"histograms":[[1700000030.123,{"count":"1"}]]}]}}"#;
-        let found = of_range(body.as_bytes(), GRID).unwrap();
-        assert!(found[0].is_ok() && found[1].as_ref().unwrap_err().contains("native") && found[2].is_ok());
+        let actual = parse_range_response(body.as_bytes(), GRID).unwrap();
+        assert!(actual[0].is_ok() && actual[1].as_ref().unwrap_err().contains("native") && actual[2].is_ok());
     }
 
     #[test]
-    fn what_was_not_asked_for_is_no_answer() {
+    fn rejects_off_grid_timestamps_and_invalid_values() {
         for value in ["[1700000001,\"1\"]", "[1700000090.123,\"1\"]", "[1,\"1\"]", "[1700000000.123,\"x\"]"] {
             let body = format!(
                 r#"{{"data":{{"resultType":"matrix","result":[{{"metric":{{}},"values":[{value}]}}]}}}}"#
             );
-            assert!(of_range(body.as_bytes(), GRID).is_err(), "{value}");
+            assert!(parse_range_response(body.as_bytes(), GRID).is_err(), "{value}");
         }
-        assert!(of_range(b"{\"status\":\"success\"}", GRID).is_err());
+        assert!(parse_range_response(b"{\"status\":\"success\"}", GRID).is_err());
     }
 
     #[test]
-    fn labels_of_spans_are_texts() {
+    fn converts_traceql_labels_to_strings() {
         let body = r#"{"series":[{"labels":[{"key":"resource.service.name","value":{"stringValue":"shop"}},
             {"key":"p","value":{"doubleValue":1}},{"key":"n","value":{"intValue":"5"}}],"value":0.5},
             {"labels":[],"value":null}],"metrics":{}}"#;
         let labels = Labels::from_pairs([("resource.service.name", "shop"), ("p", "1.0"), ("n", "5")]);
-        assert_eq!(of_spans(body.as_bytes()), Ok(vec![Element::float(labels, 0.5)]));
+        assert_eq!(parse_traceql_response(body.as_bytes()), Ok(vec![VectorElement::float(labels, 0.5)]));
     }
 
     #[test]
-    fn numbers_over_logs_are_vectors_or_scalars() {
+    fn parses_logql_vectors_and_scalars() {
         let vector = r#"{"data":{"resultType":"vector","result":[{"metric":{"app":"a"},"value":[17.5,"3"]}],"stats":{}}}"#;
-        let found = Element::float(Labels::from_pairs([("app", "a")]), 3.0);
-        assert_eq!(of_instant(vector.as_bytes()), Ok(vec![found]));
+        let expected = VectorElement::float(Labels::from_pairs([("app", "a")]), 3.0);
+        assert_eq!(parse_instant_response(vector.as_bytes()), Ok(vec![expected]));
         let scalar = r#"{"data":{"resultType":"scalar","result":[17.5,"3"]}}"#;
-        assert_eq!(of_instant(scalar.as_bytes()), Ok(vec![Element::float(Labels::empty(), 3.0)]));
+        assert_eq!(
+            parse_instant_response(scalar.as_bytes()),
+            Ok(vec![VectorElement::float(Labels::empty(), 3.0)])
+        );
     }
 }

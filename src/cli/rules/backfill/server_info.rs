@@ -5,11 +5,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tricord_model::HumanDuration;
 
-use crate::cli::client::Server;
+use crate::cli::client::ApiClient;
 
 /// Safety margin subtracted from the retention, so that samples do not expire between their query and their
 /// write.
-const MARGIN_MS: i64 = 10 * 60_000;
+const RETENTION_MARGIN_MS: i64 = 10 * 60_000;
 
 /// A rule group as reported by the server's rules API.
 #[derive(Clone, Debug, Deserialize)]
@@ -26,95 +26,106 @@ pub(super) struct ServerGroup {
 
 impl ServerGroup {
     pub(super) fn interval_ms(&self) -> i64 {
-        millis(self.interval)
+        seconds_to_ms(self.interval)
     }
 
     pub(super) fn phase_ms(&self) -> Option<i64> {
-        self.phase.map(millis)
+        self.phase.map(seconds_to_ms)
     }
 
     pub(super) fn query_offset_ms(&self) -> i64 {
-        self.query_offset.map_or(0, millis)
+        self.query_offset.map_or(0, seconds_to_ms)
     }
 }
 
-fn millis(seconds: f64) -> i64 {
+fn seconds_to_ms(seconds: f64) -> i64 {
     (seconds * 1000.0).round() as i64
 }
 
 /// Fetches the groups that have recording rules.
-pub(super) async fn groups(server: &Server) -> Result<Vec<ServerGroup>> {
+pub(super) async fn fetch_groups(server: &ApiClient) -> Result<Vec<ServerGroup>> {
     #[derive(Deserialize)]
-    struct Groups {
+    struct RulesResponse {
         groups: Vec<ServerGroup>,
     }
-    let read: Groups = ask(server, "rules", &[("type", "record"), ("schedule", "true")]).await?;
-    Ok(read.groups)
+    let data: RulesResponse =
+        fetch_data(server, "rules", &[("type", "record"), ("schedule", "true")]).await?;
+    Ok(data.groups)
 }
 
 /// Fetches the maximum age of writable samples in milliseconds: the retention minus a safety margin. Returns
 /// `None` if the retention is unknown or unlimited.
-pub(super) async fn retention_ms(server: &Server) -> Result<Option<i64>> {
+pub(super) async fn fetch_retention_ms(server: &ApiClient) -> Result<Option<i64>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Info {
+    struct RuntimeInfo {
         #[serde(default)]
         storage_retention: String,
     }
-    let Info { storage_retention } = ask(server, "status/runtimeinfo", &[]).await?;
-    let kept = storage_retention.parse::<HumanDuration>().ok().filter(|kept| !kept.is_zero());
-    let kept_ms = kept.and_then(|kept| i64::try_from(kept.as_millis()).ok());
-    Ok(kept_ms.map(|kept_ms| kept_ms - (kept_ms / 10).min(MARGIN_MS)))
+    let RuntimeInfo { storage_retention } = fetch_data(server, "status/runtimeinfo", &[]).await?;
+    let retention = storage_retention.parse::<HumanDuration>().ok().filter(|retention| !retention.is_zero());
+    let retention_ms = retention.and_then(|retention| i64::try_from(retention.as_millis()).ok());
+    Ok(retention_ms.map(|retention_ms| retention_ms - (retention_ms / 10).min(RETENTION_MARGIN_MS)))
 }
 
-async fn ask<T: DeserializeOwned>(server: &Server, endpoint: &str, parameters: &[(&str, &str)]) -> Result<T> {
+async fn fetch_data<T: DeserializeOwned>(
+    server: &ApiClient,
+    endpoint: &str,
+    parameters: &[(&str, &str)],
+) -> Result<T> {
     #[derive(Deserialize)]
-    struct Envelope<T> {
+    struct ApiEnvelope<T> {
         data: T,
     }
-    let answer = server.state(endpoint, parameters).await?;
-    if !answer.status.is_success() {
-        bail!("{} answered {}: {}", answer.url, answer.status, answer.body.trim());
+    let response = server.get_prometheus(endpoint, parameters).await?;
+    if !response.status.is_success() {
+        bail!("{} responded with {}: {}", response.url, response.status, response.body.trim());
     }
-    let read: Envelope<T> = serde_json::from_str(&answer.body)
-        .with_context(|| format!("{} answered something else than Prometheus would", answer.url))?;
-    Ok(read.data)
+    let envelope: ApiEnvelope<T> = serde_json::from_str(&response.body)
+        .with_context(|| format!("{} did not return a valid Prometheus API response", response.url))?;
+    Ok(envelope.data)
 }
 
 /// Finds the server's group that corresponds to a local group. The server may have the file under a different
 /// path.
-pub(super) fn find<'a>(
-    known: &'a [ServerGroup],
+pub(super) fn find_group<'a>(
+    server_groups: &'a [ServerGroup],
     path: &str,
     group: &str,
     namespace: Option<&str>,
 ) -> Result<Option<&'a ServerGroup>> {
-    let named: Vec<&ServerGroup> = known.iter().filter(|known| known.name == group).collect();
-    let files = || named.iter().map(|known| known.file.as_str()).collect::<Vec<_>>().join(", ");
+    let same_name: Vec<&ServerGroup> =
+        server_groups.iter().filter(|candidate| candidate.name == group).collect();
+    let files = || same_name.iter().map(|candidate| candidate.file.as_str()).collect::<Vec<_>>().join(", ");
     if let Some(namespace) = namespace {
-        let found = named.iter().copied().find(|known| known.file == namespace);
+        let found = same_name.iter().copied().find(|candidate| candidate.file == namespace);
         // Reject a namespace that is probably misspelled, because it would produce different timestamps than
         // the server's.
-        if found.is_none() && !named.is_empty() {
-            bail!("the server has no group {group} in {namespace}, but in {}", files());
+        if found.is_none() && !same_name.is_empty() {
+            bail!("the server has no group {group} in {namespace}; it has one in {}", files());
         }
         return Ok(found);
     }
     let absolute = std::path::absolute(path).unwrap_or_default().display().to_string();
-    if let Some(same) = named.iter().find(|known| known.file == path || known.file == absolute) {
-        return Ok(Some(same));
+    if let Some(exact) =
+        same_name.iter().find(|candidate| candidate.file == path || candidate.file == absolute)
+    {
+        return Ok(Some(exact));
     }
     // Prefer the longest common path suffix, which identifies a copy of the same directory tree.
-    let alike = |known: &ServerGroup| {
-        let parts = known.file.rsplit('/').zip(absolute.rsplit('/'));
-        parts.take_while(|(theirs, ours)| theirs == ours).count()
+    let common_suffix_len = |candidate: &ServerGroup| {
+        let parts = candidate.file.rsplit('/').zip(absolute.rsplit('/'));
+        parts.take_while(|(remote, local)| remote == local).count()
     };
-    let most = named.iter().copied().map(&alike).max().unwrap_or_default().max(1);
-    let alike: Vec<&ServerGroup> = named.iter().copied().filter(|known| alike(known) == most).collect();
-    match (alike.as_slice(), named.as_slice()) {
-        ([one], _) | ([], [one]) => Ok(Some(one)),
+    let longest = same_name.iter().copied().map(&common_suffix_len).max().unwrap_or_default().max(1);
+    let closest: Vec<&ServerGroup> =
+        same_name.iter().copied().filter(|candidate| common_suffix_len(candidate) == longest).collect();
+    match (closest.as_slice(), same_name.as_slice()) {
+        ([only], _) | ([], [only]) => Ok(Some(only)),
         ([], []) => Ok(None),
-        _ => bail!("the server has a group {group} in {}: say with --namespace which is meant", files()),
+        _ => {
+            bail!("the server has several groups named {group}, in {}; select one with --namespace", files())
+        }
     }
 }
 
@@ -123,30 +134,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_found_under_another_path() {
-        let known = |file: &str, name: &str| {
+    fn finds_group_under_different_path() {
+        let server_group = |file: &str, name: &str| {
             let text = format!(
                 r#"{{"name":"{name}","file":"{file}","interval":30,"phase":1.234,"queryOffset":5,"rules":[]}}"#
             );
             serde_json::from_str::<ServerGroup>(&text).unwrap()
         };
-        let all = [known("/etc/a.yaml", "g"), known("/etc/b.yaml", "g"), known("shop", "h")];
-        let found = |path: &str, group: &str, namespace: Option<&str>| {
-            find(&all, path, group, namespace).map(|found| found.map(|known| known.file.clone()))
+        let all =
+            [server_group("/etc/a.yaml", "g"), server_group("/etc/b.yaml", "g"), server_group("shop", "h")];
+        let lookup = |path: &str, group: &str, namespace: Option<&str>| {
+            find_group(&all, path, group, namespace)
+                .map(|found| found.map(|candidate| candidate.file.clone()))
         };
-        assert_eq!(found("/etc/a.yaml", "g", None).unwrap().unwrap(), "/etc/a.yaml");
-        assert_eq!(found("mine/b.yaml", "g", None).unwrap().unwrap(), "/etc/b.yaml");
-        assert_eq!(found("c.yaml", "h", None).unwrap().unwrap(), "shop");
-        assert_eq!(found("c.yaml", "g", Some("/etc/a.yaml")).unwrap().unwrap(), "/etc/a.yaml");
-        assert!(found("a.yaml", "h", Some("other")).unwrap_err().to_string().contains("but in shop"));
-        assert_eq!(found("a.yaml", "i", Some("other")).unwrap(), None);
-        assert_eq!(found("a.yaml", "i", None).unwrap(), None);
-        assert!(found("c.yaml", "g", None).unwrap_err().to_string().contains("/etc/a.yaml, /etc/b.yaml"));
-        let copies = [known("/etc/north/a.yaml", "g"), known("/etc/south/a.yaml", "g")];
-        let found =
-            |path: &str| find(&copies, path, "g", None).map(|found| found.map(|known| known.file.clone()));
-        assert_eq!(found("south/a.yaml").unwrap().unwrap(), "/etc/south/a.yaml");
-        assert!(found("west/a.yaml").is_err());
+        assert_eq!(lookup("/etc/a.yaml", "g", None).unwrap().unwrap(), "/etc/a.yaml");
+        assert_eq!(lookup("mine/b.yaml", "g", None).unwrap().unwrap(), "/etc/b.yaml");
+        assert_eq!(lookup("c.yaml", "h", None).unwrap().unwrap(), "shop");
+        assert_eq!(lookup("c.yaml", "g", Some("/etc/a.yaml")).unwrap().unwrap(), "/etc/a.yaml");
+        assert!(lookup("a.yaml", "h", Some("other")).unwrap_err().to_string().contains("it has one in shop"));
+        assert_eq!(lookup("a.yaml", "i", Some("other")).unwrap(), None);
+        assert_eq!(lookup("a.yaml", "i", None).unwrap(), None);
+        assert!(lookup("c.yaml", "g", None).unwrap_err().to_string().contains("/etc/a.yaml, /etc/b.yaml"));
+        let copies = [server_group("/etc/north/a.yaml", "g"), server_group("/etc/south/a.yaml", "g")];
+        let lookup = |path: &str| {
+            find_group(&copies, path, "g", None).map(|found| found.map(|candidate| candidate.file.clone()))
+        };
+        assert_eq!(lookup("south/a.yaml").unwrap().unwrap(), "/etc/south/a.yaml");
+        assert!(lookup("west/a.yaml").is_err());
         assert_eq!((all[0].phase_ms(), all[0].interval_ms()), (Some(1234), 30_000));
     }
 }

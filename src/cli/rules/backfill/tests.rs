@@ -18,21 +18,21 @@ use super::*;
 
 const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{record: a, expr: x}, {alert: B, expr: a}]}]";
 
-const KNOWN: &str =
+const RULES_RESPONSE: &str =
     r#"{"data":{"groups":[{"name":"g","file":"/etc/a.yaml","interval":1,"phase":0.25,"queryOffset":0}]}}"#;
 
 /// Serves one series that ends at `series_end_ms`. Throttles the first range query, and fails every query
 /// whose range includes `fail_at_ms`.
 #[derive(Default)]
-struct Server {
-    fails_ms: i64,
-    ends_ms: i64,
-    was_busy: AtomicBool,
+struct MockServer {
+    fail_at_ms: i64,
+    series_end_ms: i64,
+    has_throttled: AtomicBool,
     written: Mutex<BTreeMap<(String, i64), u64>>,
 }
 
-async fn range(State(server): State<Arc<Server>>, form: String) -> Response {
-    if !server.was_busy.swap(true, Ordering::Relaxed) {
+async fn handle_query_range(State(server): State<Arc<MockServer>>, form: String) -> Response {
+    if !server.has_throttled.swap(true, Ordering::Relaxed) {
         return (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "0")], "busy").into_response();
     }
     let url = reqwest::Url::parse(&format!("http://server/?{form}")).unwrap();
@@ -41,32 +41,35 @@ async fn range(State(server): State<Arc<Server>>, form: String) -> Response {
         form["partial_response"] == "deny" && form["step"] == "1000ms" && form["query"] == "x",
         "{form:?}"
     );
-    let [start_ms, end_ms] = ["start", "end"].map(|name| query::time(&form[name]).unwrap().as_millisecond());
-    if (start_ms..=end_ms).contains(&server.fails_ms) {
+    let [start_ms, end_ms] =
+        ["start", "end"].map(|name| query::parse_time(&form[name]).unwrap().as_millisecond());
+    if (start_ms..=end_ms).contains(&server.fail_at_ms) {
         return (StatusCode::UNPROCESSABLE_ENTITY, r#"{"error":"many-to-many"}"#).into_response();
     }
-    let times = (start_ms..=end_ms.min(server.ends_ms)).step_by(1000);
-    let values: Vec<String> = times.map(|at| format!("[{}.{:03},\"1\"]", at / 1000, at % 1000)).collect();
-    matrix(&format!(r#"{{"metric":{{"__name__":"x"}},"values":[{}]}}"#, values.join(",")))
+    let times = (start_ms..=end_ms.min(server.series_end_ms)).step_by(1000);
+    let values: Vec<String> =
+        times.map(|time_ms| format!("[{}.{:03},\"1\"]", time_ms / 1000, time_ms % 1000)).collect();
+    matrix_response(&format!(r#"{{"metric":{{"__name__":"x"}},"values":[{}]}}"#, values.join(",")))
 }
 
-fn matrix(series: &str) -> Response {
+fn matrix_response(series: &str) -> Response {
     format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":[{series}]}}}}"#).into_response()
 }
 
-async fn write(State(server): State<Arc<Server>>, body: Bytes) -> StatusCode {
-    let read = remote_write::read(&body).into_iter().map(|(name, t_ms, bits)| ((name, t_ms), bits));
-    server.written.lock().extend(read);
+async fn handle_write(State(server): State<Arc<MockServer>>, body: Bytes) -> StatusCode {
+    let samples =
+        remote_write::decode_request(&body).into_iter().map(|(name, t_ms, bits)| ((name, t_ms), bits));
+    server.written.lock().extend(samples);
     StatusCode::NO_CONTENT
 }
 
-async fn start(server: Arc<Server>) -> String {
+async fn start_server(server: Arc<MockServer>) -> String {
     let routes = Router::new()
-        .route("/api/v1/rules", get(async || KNOWN))
+        .route("/api/v1/rules", get(async || RULES_RESPONSE))
         .route("/api/v1/status/runtimeinfo", get(async || r#"{"data":{"storageRetention":"30d"}}"#))
-        .route("/api/v1/query", post(async || matrix("")))
-        .route("/api/v1/query_range", post(range))
-        .route("/api/v1/write", post(write))
+        .route("/api/v1/query", post(async || matrix_response("")))
+        .route("/api/v1/query_range", post(handle_query_range))
+        .route("/api/v1/write", post(handle_write))
         .with_state(server);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -74,50 +77,54 @@ async fn start(server: Arc<Server>) -> String {
     format!("http://{address}")
 }
 
-async fn backfill(line: &[&str]) -> Result<ExitCode> {
-    let command = Arguments::augment_args(clap::Command::new("backfill").no_binary_name(true));
-    let arguments = Arguments::from_arg_matches(&command.try_get_matches_from(line)?)?;
+async fn backfill(args: &[&str]) -> Result<ExitCode> {
+    let command = BackfillArguments::augment_args(clap::Command::new("backfill").no_binary_name(true));
+    let arguments = BackfillArguments::from_arg_matches(&command.try_get_matches_from(args)?)?;
     run(&arguments, &CliOverrides::default(), Shutdown::new()).await
 }
 
 #[tokio::test]
-async fn a_round_that_fails_takes_no_other_with_it_and_series_end_where_they_do() {
-    let _ = tricord_auth::crypto().install_default();
+async fn isolates_failed_evaluation_and_writes_staleness_marker() {
+    let _ = tricord_auth::crypto_provider().install_default();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.yaml");
     std::fs::write(&file, RULES).unwrap();
     let file = file.display().to_string();
     let start_s = now_ms() / 1000 - 100;
-    let at = |round: i64| (start_s + round) * 1000 + 250;
-    let server = Arc::new(Server { fails_ms: at(40), ends_ms: at(60), ..Server::default() });
-    let url = start(Arc::clone(&server)).await;
+    let eval_time_ms = |step: i64| (start_s + step) * 1000 + 250;
+    let server = Arc::new(MockServer {
+        fail_at_ms: eval_time_ms(40),
+        series_end_ms: eval_time_ms(60),
+        ..MockServer::default()
+    });
+    let url = start_server(Arc::clone(&server)).await;
     let (start, end) = (start_s.to_string(), (start_s + 90).to_string());
-    let line = ["--url", &url, "--start", &start, "--end", &end, &file];
+    let args = ["--url", &url, "--start", &start, "--end", &end, &file];
 
-    let planned = backfill(&[&line[..], &["--dry-run"]].concat()).await.unwrap();
-    assert_eq!(format!("{planned:?}"), format!("{:?}", ExitCode::SUCCESS));
+    let dry_run_code = backfill(&[&args[..], &["--dry-run"]].concat()).await.unwrap();
+    assert_eq!(format!("{dry_run_code:?}"), format!("{:?}", ExitCode::SUCCESS));
     assert!(server.written.lock().is_empty());
 
-    let done = backfill(&line).await.unwrap();
-    assert_eq!(format!("{done:?}"), format!("{:?}", ExitCode::FAILURE), "a round has failed");
-    let one = |round| (("a".to_owned(), at(round)), 1.0_f64.to_bits());
-    let mut expected: BTreeMap<_, _> = (0..=60).filter(|round| *round != 40).map(one).collect();
-    expected.insert(("a".to_owned(), at(61)), STALE_NAN.to_bits());
+    let exit_code = backfill(&args).await.unwrap();
+    assert_eq!(format!("{exit_code:?}"), format!("{:?}", ExitCode::FAILURE), "one evaluation failed");
+    let sample = |step| (("a".to_owned(), eval_time_ms(step)), 1.0_f64.to_bits());
+    let mut expected: BTreeMap<_, _> = (0..=60).filter(|step| *step != 40).map(sample).collect();
+    expected.insert(("a".to_owned(), eval_time_ms(61)), STALE_NAN.to_bits());
     assert_eq!(*server.written.lock(), expected);
 }
 
 #[tokio::test]
-async fn times_that_make_no_sense_are_refused() {
+async fn rejects_invalid_time_ranges() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.yaml");
     std::fs::write(&file, RULES).unwrap();
     let file = file.display().to_string();
-    for (times, why) in [
+    for (times, expected) in [
         (["--start", "yesterday", "--end", "7"], "--start"),
         (["--start", "99999999999", "--end", "7"], "future"),
         (["--start", "7", "--end", "7"], "--end"),
     ] {
         let error = format!("{:#}", backfill(&[&times[..], &[&file]].concat()).await.unwrap_err());
-        assert!(error.contains(why), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }

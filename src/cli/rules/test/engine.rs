@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Labels, Matcher, Points, Sample, Value, is_stale};
+use tricord_model::{Labels, Matcher, Sample, SampleValue, SeriesPoints, is_stale};
 use tricord_promql::ast::Expr;
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_promql::storage::{Selection, Storage, StorageError, set_reset_hints};
-use tricord_promql::value::Grid;
-use tricord_rules::{Element, elements_at};
+use tricord_promql::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
+use tricord_promql::value::EvalGrid;
+use tricord_rules::{VectorElement, samples_at_step};
 
 /// Stores the series of a test and evaluates PromQL over them.
 #[derive(Debug)]
-pub(super) struct Engine {
-    series: BTreeMap<Labels, Points>,
+pub(super) struct TestEngine {
+    series: BTreeMap<Labels, SeriesPoints>,
     /// The default step of subqueries.
     interval_ms: i64,
 }
 
-impl Engine {
+impl TestEngine {
     pub(super) fn new(interval_ms: i64) -> Self {
         Self { series: BTreeMap::new(), interval_ms }
     }
@@ -30,16 +30,16 @@ impl Engine {
         if let Some(last) = points.len().checked_sub(1).and_then(|last| points.get(last))
             && last.t_ms >= sample.t_ms
         {
-            let is_end = matches!(sample.value, Value::Float(value) if is_stale(value));
-            return match is_end || last == sample {
+            let is_stale_marker = matches!(sample.value, SampleValue::Float(value) if is_stale(value));
+            return match is_stale_marker || last == sample {
                 true => Ok(()),
                 false if last.t_ms == sample.t_ms => {
-                    Err(format!("{labels} has another value for this time already"))
+                    Err(format!("{labels} already has a different value at this timestamp"))
                 }
-                false => Err(format!("{labels} has a later value already")),
+                false => Err(format!("out-of-order sample: {labels} already has a newer sample")),
             };
         }
-        let is_histogram = matches!(sample.value, Value::Histogram(_));
+        let is_histogram = matches!(sample.value, SampleValue::Histogram(_));
         points.push(sample);
         if is_histogram {
             set_reset_hints(points);
@@ -48,29 +48,29 @@ impl Engine {
     }
 
     /// Evaluates an expression at `time_ms`.
-    pub(super) fn evaluate(&self, expr: &Expr, time_ms: i64) -> Result<Vec<Element>, String> {
-        let grid = Grid::instant(time_ms);
+    pub(super) fn evaluate(&self, expr: &Expr, time_ms: i64) -> Result<Vec<VectorElement>, String> {
+        let grid = EvalGrid::instant(time_ms);
         let options = EvalOptions { default_subquery_step_ms: self.interval_ms, ..EvalOptions::new(grid) };
         let evaluated =
             evaluate(expr, grid, self, &NoSources, &options).map_err(|error| error.to_string())?;
-        elements_at(&evaluated.value, 0)
+        samples_at_step(&evaluated.value, 0)
     }
 
     /// Parses a query and evaluates it at `time_ms`.
-    pub(super) fn query(&self, query: &str, time_ms: i64) -> Result<Vec<Element>, String> {
+    pub(super) fn query(&self, query: &str, time_ms: i64) -> Result<Vec<VectorElement>, String> {
         let expr = parse(query, &ParserOptions::default()).map_err(|error| error.to_string())?;
         self.evaluate(&expr, time_ms)
     }
 
     /// Returns all series with their samples.
-    pub(super) fn series(&self) -> impl Iterator<Item = (&Labels, &Points)> {
+    pub(super) fn series(&self) -> impl Iterator<Item = (&Labels, &SeriesPoints)> {
         self.series.iter()
     }
 }
 
-impl Storage for Engine {
-    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
-        let mut found = Vec::new();
+impl Storage for TestEngine {
+    fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
+        let mut series = Vec::new();
         for (labels, points) in &self.series {
             let matches = |m: &Matcher| m.matches(labels.get(&m.name).unwrap_or_default());
             if !selection.matchers.iter().all(matches) {
@@ -78,11 +78,11 @@ impl Storage for Engine {
             }
             let from = points.t_ms.partition_point(|t| *t <= selection.after_ms);
             let to = points.t_ms.partition_point(|t| *t <= selection.until_ms);
-            let chosen: Points = (from..to).filter_map(|at| points.get(at)).collect();
-            if !chosen.is_empty() {
-                found.push((labels.clone(), chosen));
+            let selected: SeriesPoints = (from..to).filter_map(|index| points.get(index)).collect();
+            if !selected.is_empty() {
+                series.push((labels.clone(), selected));
             }
         }
-        Ok(found)
+        Ok(series)
     }
 }

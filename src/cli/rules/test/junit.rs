@@ -3,55 +3,56 @@
 use std::fmt::Write;
 
 /// The results of one test file.
-pub(super) struct Suite {
+pub(super) struct TestSuite {
     name: String,
     /// The start time of the run in ISO 8601 format.
     time: String,
     /// The error that prevented the file from running.
-    aborted: Option<String>,
+    abort_reason: Option<String>,
     /// The name and errors of each test.
     cases: Vec<(String, Vec<String>)>,
 }
 
-impl Suite {
+impl TestSuite {
     pub(super) fn new(name: &str) -> Self {
         let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S").to_string();
-        Self { name: name.to_owned(), time, aborted: None, cases: Vec::new() }
+        Self { name: name.to_owned(), time, abort_reason: None, cases: Vec::new() }
     }
 
-    pub(super) fn abort(&mut self, why: String) {
-        self.aborted = Some(why);
+    pub(super) fn abort(&mut self, reason: String) {
+        self.abort_reason = Some(reason);
     }
 
-    pub(super) fn case(&mut self, name: String, errors: Vec<String>) {
+    pub(super) fn add_case(&mut self, name: String, errors: Vec<String>) {
         self.cases.push((name, errors));
     }
 
     /// Returns all errors of the file and its tests.
     pub(super) fn errors(&self) -> impl Iterator<Item = &str> {
-        let of_cases = self.cases.iter().flat_map(|(_, errors)| errors);
-        self.aborted.iter().chain(of_cases).map(String::as_str)
+        let case_errors = self.cases.iter().flat_map(|(_, errors)| errors);
+        self.abort_reason.iter().chain(case_errors).map(String::as_str)
     }
 }
 
-pub(super) fn to_xml(suites: &[Suite]) -> String {
+pub(super) fn to_xml(suites: &[TestSuite]) -> String {
     let mut xml = "<testsuites>".to_owned();
-    for Suite { name, time, aborted, cases } in suites {
+    for TestSuite { name, time, abort_reason, cases } in suites {
         let failures: usize = cases.iter().map(|(_, errors)| errors.len()).sum();
         let _ = write!(
             xml,
             "<testsuite name=\"{}\" tests=\"{}\" failures=\"{failures}\" errors=\"{}\" skipped=\"0\" timestamp=\"{time}\">",
-            escaped(name),
+            escape_xml(name),
             cases.len(),
-            usize::from(aborted.is_some())
+            usize::from(abort_reason.is_some())
         );
-        if let Some(why) = aborted {
-            let _ = write!(xml, "<testcase name=\"unknown\"><error>{}</error></testcase>", escaped(why));
+        if let Some(reason) = abort_reason {
+            let _ =
+                write!(xml, "<testcase name=\"unknown\"><error>{}</error></testcase>", escape_xml(reason));
         }
         for (name, errors) in cases {
-            let _ = write!(xml, "<testcase name=\"{}\">", escaped(name));
+            let _ = write!(xml, "<testcase name=\"{}\">", escape_xml(name));
             for error in errors {
-                let _ = write!(xml, "<failure>{}</failure>", escaped(error));
+                let _ = write!(xml, "<failure>{}</failure>", escape_xml(error));
             }
             xml.push_str("</testcase>");
         }
@@ -60,7 +61,7 @@ pub(super) fn to_xml(suites: &[Suite]) -> String {
     xml + "</testsuites>\n"
 }
 
-fn escaped(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         match c {

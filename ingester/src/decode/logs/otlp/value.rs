@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use tricord_model::protobuf::{self, WireError};
 
-use super::super::super::json::{format_float, quote};
-use super::super::{Fields, Text};
+use super::super::super::json::{format_float, push_quoted};
+use super::super::{FieldText, RecordFields};
 
 /// Maximum nesting depth of lists and maps.
 const MAX_DEPTH: u32 = 32;
 
 /// Returns the key and the encoded value of a `KeyValue`.
-fn key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
+fn decode_key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
     let (mut key, mut value) = ("", &[][..]);
-    let mut message = protobuf::Fields(bytes);
+    let mut message = protobuf::ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => key = field.try_str(number)?,
@@ -26,8 +26,8 @@ fn key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
 }
 
 /// A borrowed `AnyValue`. Lists and maps are still encoded.
-enum Any<'a> {
-    Nothing,
+enum AnyValueRef<'a> {
+    Empty,
     Text(&'a str),
     Bool(bool),
     Int(i64),
@@ -37,18 +37,18 @@ enum Any<'a> {
     Bytes(&'a [u8]),
 }
 
-fn any(bytes: &[u8]) -> Result<Any<'_>, WireError> {
-    let mut value = Any::Nothing;
-    let mut message = protobuf::Fields(bytes);
+fn decode_any_value(bytes: &[u8]) -> Result<AnyValueRef<'_>, WireError> {
+    let mut value = AnyValueRef::Empty;
+    let mut message = protobuf::ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         value = match number {
-            1 => Any::Text(field.try_str(number)?),
-            2 => Any::Bool(field.try_varint(number)? != 0),
-            3 => Any::Int(field.try_varint(number)? as i64),
-            4 => Any::Double(field.try_double(number)?),
-            5 => Any::List(field.try_bytes(number)?),
-            6 => Any::Map(field.try_bytes(number)?),
-            7 => Any::Bytes(field.try_bytes(number)?),
+            1 => AnyValueRef::Text(field.try_str(number)?),
+            2 => AnyValueRef::Bool(field.try_varint(number)? != 0),
+            3 => AnyValueRef::Int(field.try_varint(number)? as i64),
+            4 => AnyValueRef::Double(field.try_double(number)?),
+            5 => AnyValueRef::List(field.try_bytes(number)?),
+            6 => AnyValueRef::Map(field.try_bytes(number)?),
+            7 => AnyValueRef::Bytes(field.try_bytes(number)?),
             _ => continue,
         };
     }
@@ -56,54 +56,65 @@ fn any(bytes: &[u8]) -> Result<Any<'_>, WireError> {
 }
 
 /// Adds an attribute to `fields`. A map is flattened into one field per member.
-pub(super) fn attribute<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<(), WireError> {
-    let (key, value) = key_value(bytes)?;
+pub(super) fn push_attribute<'a>(bytes: &'a [u8], fields: &mut RecordFields<'a>) -> Result<(), WireError> {
+    let (key, value) = decode_key_value(bytes)?;
     fields.begin_key(key);
-    let name = fields.name(key);
-    member(name, value, MAX_DEPTH, fields)
+    let name = fields.sanitize_name(key);
+    push_flattened(name, value, MAX_DEPTH, fields)
 }
 
-fn member<'a>(name: Text<'a>, value: &'a [u8], depth: u32, fields: &mut Fields<'a>) -> Result<(), WireError> {
-    let value = any(value)?;
-    let Any::Map(members) = value else {
-        let value = shown(value, fields)?;
+fn push_flattened<'a>(
+    name: FieldText<'a>,
+    value: &'a [u8],
+    depth: u32,
+    fields: &mut RecordFields<'a>,
+) -> Result<(), WireError> {
+    let value = decode_any_value(value)?;
+    let AnyValueRef::Map(members) = value else {
+        let value = value_to_text(value, fields)?;
         fields.push(name, value);
         return Ok(());
     };
-    let deeper = depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
-    let mut message = protobuf::Fields(members);
+    let remaining_depth = depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
+    let mut message = protobuf::ProtoFields(members);
     while let Some((number, field)) = message.try_next()? {
         if number == 1 {
-            let (key, value) = key_value(field.try_bytes(number)?)?;
-            let name = fields.inner_name(name, key);
-            member(name, value, deeper, fields)?;
+            let (key, value) = decode_key_value(field.try_bytes(number)?)?;
+            let name = fields.nested_name(name, key);
+            push_flattened(name, value, remaining_depth, fields)?;
         }
     }
     Ok(())
 }
 
 /// Converts an encoded `AnyValue` to a string. Lists and maps become JSON.
-pub(super) fn text<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<Text<'a>, WireError> {
-    shown(any(bytes)?, fields)
+pub(super) fn decode_as_text<'a>(
+    bytes: &'a [u8],
+    fields: &mut RecordFields<'a>,
+) -> Result<FieldText<'a>, WireError> {
+    value_to_text(decode_any_value(bytes)?, fields)
 }
 
-fn shown<'a>(value: Any<'a>, fields: &mut Fields<'a>) -> Result<Text<'a>, WireError> {
+fn value_to_text<'a>(
+    value: AnyValueRef<'a>,
+    fields: &mut RecordFields<'a>,
+) -> Result<FieldText<'a>, WireError> {
     // These values take several times their encoded size as text.
-    if let Any::Bytes(encoded) | Any::List(encoded) | Any::Map(encoded) = value
+    if let AnyValueRef::Bytes(encoded) | AnyValueRef::List(encoded) | AnyValueRef::Map(encoded) = value
         && !fields.try_reserve(encoded.len())
     {
-        return Ok(Text::Sent(""));
+        return Ok(FieldText::Borrowed(""));
     }
     Ok(match value {
-        Any::Nothing => Text::Sent(""),
-        Any::Text(text) => Text::Sent(text),
-        Any::Bool(value) => Text::Sent(if value { "true" } else { "false" }),
-        Any::Int(value) => fields.show(value),
-        Any::Double(value) => fields.make(|out| out.push_str(&format_float(value))),
-        Any::Bytes(bytes) => fields.make(|out| BASE64_STANDARD.encode_string(bytes, out)),
-        Any::List(_) | Any::Map(_) => {
+        AnyValueRef::Empty => FieldText::Borrowed(""),
+        AnyValueRef::Text(text) => FieldText::Borrowed(text),
+        AnyValueRef::Bool(value) => FieldText::Borrowed(if value { "true" } else { "false" }),
+        AnyValueRef::Int(value) => fields.write_display(value),
+        AnyValueRef::Double(value) => fields.write_text(|out| out.push_str(&format_float(value))),
+        AnyValueRef::Bytes(bytes) => fields.write_text(|out| BASE64_STANDARD.encode_string(bytes, out)),
+        AnyValueRef::List(_) | AnyValueRef::Map(_) => {
             let mut result = Ok(());
-            let text = fields.make(|out| result = json(value, MAX_DEPTH, out));
+            let text = fields.write_text(|out| result = write_json(value, MAX_DEPTH, out));
             result?;
             text
         }
@@ -111,44 +122,44 @@ fn shown<'a>(value: Any<'a>, fields: &mut Fields<'a>) -> Result<Text<'a>, WireEr
 }
 
 /// Appends a value as JSON, with map keys sorted.
-fn json(value: Any<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
-    let deeper = || depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
+fn write_json(value: AnyValueRef<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
+    let remaining_depth = || depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
     match value {
-        Any::Text(text) => quote(text, out),
-        Any::Bool(value) => out.push_str(if value { "true" } else { "false" }),
-        Any::Int(value) => out.push_str(&value.to_string()),
-        Any::Double(value) if value.is_finite() => out.push_str(&format_float(value)),
+        AnyValueRef::Text(text) => push_quoted(text, out),
+        AnyValueRef::Bool(value) => out.push_str(if value { "true" } else { "false" }),
+        AnyValueRef::Int(value) => out.push_str(&value.to_string()),
+        AnyValueRef::Double(value) if value.is_finite() => out.push_str(&format_float(value)),
         // JSON has no infinity and no NaN.
-        Any::Nothing | Any::Double(_) => out.push_str("null"),
-        Any::Bytes(bytes) => quote(&BASE64_STANDARD.encode(bytes), out),
-        Any::List(values) => {
-            let (mut message, deeper) = (protobuf::Fields(values), deeper()?);
+        AnyValueRef::Empty | AnyValueRef::Double(_) => out.push_str("null"),
+        AnyValueRef::Bytes(bytes) => push_quoted(&BASE64_STANDARD.encode(bytes), out),
+        AnyValueRef::List(values) => {
+            let (mut message, remaining_depth) = (protobuf::ProtoFields(values), remaining_depth()?);
             out.push('[');
             let start = out.len();
             while let Some((number, field)) = message.try_next()? {
                 if number == 1 {
                     out.push_str(if out.len() > start { "," } else { "" });
-                    json(any(field.try_bytes(number)?)?, deeper, out)?;
+                    write_json(decode_any_value(field.try_bytes(number)?)?, remaining_depth, out)?;
                 }
             }
             out.push(']');
         }
-        Any::Map(members) => {
-            let (mut message, deeper) = (protobuf::Fields(members), deeper()?);
+        AnyValueRef::Map(members) => {
+            let (mut message, remaining_depth) = (protobuf::ProtoFields(members), remaining_depth()?);
             // If a key is repeated, the last value wins.
             let mut sorted = BTreeMap::new();
             while let Some((number, field)) = message.try_next()? {
                 if number == 1 {
-                    let (key, value) = key_value(field.try_bytes(number)?)?;
+                    let (key, value) = decode_key_value(field.try_bytes(number)?)?;
                     sorted.insert(key, value);
                 }
             }
             out.push('{');
-            for (at, (key, value)) in sorted.into_iter().enumerate() {
-                out.push_str(if at > 0 { "," } else { "" });
-                quote(key, out);
+            for (index, (key, value)) in sorted.into_iter().enumerate() {
+                out.push_str(if index > 0 { "," } else { "" });
+                push_quoted(key, out);
                 out.push(':');
-                json(any(value)?, deeper, out)?;
+                write_json(decode_any_value(value)?, remaining_depth, out)?;
             }
             out.push('}');
         }

@@ -15,16 +15,16 @@ pub(super) fn check_count(count: usize) -> Result<(), String> {
 /// # Errors
 /// A human-readable rejection reason.
 pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
-    let wrong = |rest: &str| {
-        let at = text.len() - rest.len();
+    let syntax_error = |rest: &str| {
+        let offset = text.len() - rest.len();
         Err(format!(
-            "labels {:?} are not written as {{name=\"value\"}}: see byte {at}",
-            super::super::short(text)
+            "invalid labels {:?}: syntax error at byte {offset}; expected {{name=\"value\"}}",
+            super::super::truncate_for_message(text)
         ))
     };
     let trimmed = text.trim();
     let Some(mut rest) = trimmed.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
-        return wrong(text);
+        return syntax_error(text);
     };
     let mut pairs = Vec::new();
     loop {
@@ -32,21 +32,21 @@ pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
         if rest.is_empty() {
             return Ok(pairs);
         }
-        let Some((name, value)) = rest.split_once('=') else { return wrong(rest) };
-        let Some((value, behind)) = quoted(value.trim_start()) else { return wrong(value) };
+        let Some((name, value)) = rest.split_once('=') else { return syntax_error(rest) };
+        let Some((value, after_value)) = split_quoted(value.trim_start()) else { return syntax_error(value) };
         check_count(pairs.len())?;
         pairs.push((name.trim_end(), value));
-        rest = behind.trim_start();
+        rest = after_value.trim_start();
         match rest.strip_prefix(',') {
             Some(more) => rest = more,
             None if rest.is_empty() => {}
-            None => return wrong(rest),
+            None => return syntax_error(rest),
         }
     }
 }
 
 /// Parses a quoted value and returns it with the remaining input.
-fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
+fn split_quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         return raw.split_once('`').map(|(value, rest)| (Cow::Borrowed(value), rest));
     }
@@ -62,17 +62,17 @@ fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
         rest = &rest[c.len_utf8()..];
         match c {
             '"' => return Some((Cow::Owned(String::from_utf8_lossy(&out).into_owned()), rest)),
-            '\\' => rest = escape(rest, &mut out)?,
+            '\\' => rest = push_escape(rest, &mut out)?,
             c => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
 }
 
 /// Decodes the escape sequence that follows a backslash, appends it to `out` and returns the remaining input.
-fn escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
+fn push_escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
     let kind = text.bytes().next()?;
     let rest = text.get(1..)?;
-    let (digits, radix, from) = match kind {
+    let (digits, radix, digit_text) = match kind {
         b'x' => (2, 16, rest),
         b'u' => (4, 16, rest),
         b'U' => (8, 16, rest),
@@ -92,14 +92,14 @@ fn escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
             return Some(rest);
         }
     };
-    let value = u32::from_str_radix(from.get(..digits)?, radix).ok()?;
+    let value = u32::from_str_radix(digit_text.get(..digits)?, radix).ok()?;
     if matches!(kind, b'u' | b'U') {
         let c = char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER);
         out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     } else {
         out.push(u8::try_from(value).ok()?);
     }
-    from.get(digits..)
+    digit_text.get(digits..)
 }
 
 #[cfg(test)]
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    fn pairs(text: &str) -> Option<Vec<(String, String)>> {
+    fn parse_owned(text: &str) -> Option<Vec<(String, String)>> {
         Some(
             parse(text)
                 .ok()?
@@ -119,30 +119,30 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_read_as_go_writes_them() {
+    fn parses_go_quoted_labels() {
         let check = |text: &str, expected: &[(&str, &str)]| {
             let expected = expected.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            assert_eq!(pairs(text), Some(expected.collect()), "{text}");
+            assert_eq!(parse_owned(text), Some(expected.collect()), "{text}");
         };
         check("{}", &[]);
         check(r#"{a="b"}"#, &[("a", "b")]);
         check(r#" { a = "b" , c="}," , } "#, &[("a", "b"), ("c", "},")]);
         check(r#"{a="x\"\\\n\t\u00e9\xc3\xa9\101",b=`\n`}"#, &[("a", "x\"\\\n\tééA"), ("b", "\\n")]);
         check(r#"{a="x\ud83d",b="\xff"}"#, &[("a", "x\u{fffd}"), ("b", "\u{fffd}")]);
-        assert_eq!(pairs(&format!("{{{}}}", "a=``,".repeat(MAX_FIELDS + 1))), None);
+        assert_eq!(parse_owned(&format!("{{{}}}", "a=``,".repeat(MAX_FIELDS + 1))), None);
         for text in
             ["", "a=\"b\"", "{a=b}", "{a=\"b}", "{a=\"b\" c=\"d\"}", "{a=\"\\q\"}", "{a}", "{a=\"\\xé\"}"]
         {
-            assert_eq!(pairs(text), None, "{text}");
+            assert_eq!(parse_owned(text), None, "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_quoted_comes_back(value in ".{0,20}", garbage in "[{}=\"\\\\a,x0`é]{0,20}") {
+        fn quoted_values_round_trip(value in ".{0,20}", garbage in "[{}=\"\\\\a,x0`é]{0,20}") {
             let text = format!("{{a={value:?}}}").replace("\\u{", "\\u{");
             if !text.contains("\\u{") && !text.contains("\\0") {
-                prop_assert_eq!(pairs(&text), Some(vec![("a".to_owned(), value)]));
+                prop_assert_eq!(parse_owned(&text), Some(vec![("a".to_owned(), value)]));
             }
             let _ = parse(&garbage);
         }

@@ -7,12 +7,12 @@ fn bulk_body(documents: &[&str]) -> String {
 }
 
 /// Decodes one bulk document with these query parameters.
-fn decode_document(document: &str, parameters: &[(&str, &str)]) -> Short {
-    let mut names = bulk::Names::default();
+fn decode_document(document: &str, parameters: &[(&str, &str)]) -> RecordTuple {
+    let mut mapping = bulk::FieldMapping::default();
     for (parameter, value) in parameters {
-        assert!(names.set(parameter, value));
+        assert!(mapping.set_parameter(parameter, value));
     }
-    bulk(&bulk_body(&[document]), &names).0.remove(0)
+    decode_bulk(&bulk_body(&[document]), &mapping).0.remove(0)
 }
 
 fn otlp_body(resource: Vec<KeyValue>, records: Vec<Vec<KeyValue>>) -> Vec<u8> {
@@ -25,26 +25,30 @@ fn otlp_body(resource: Vec<KeyValue>, records: Vec<Vec<KeyValue>>) -> Vec<u8> {
 
 #[test]
 fn colliding_names_keep_every_value() {
-    let check = |result: Result<(Vec<Short>, Rejected), Error>| {
+    let check = |result: Result<(Vec<RecordTuple>, Rejections), Error>| {
         let metadata = result.unwrap().0.remove(0).3;
         assert!(metadata.starts_with("a_b=3 a_b_dup1=1 a_b_dup2=2 detected_level="), "{metadata}");
     };
     let body = bulk_body(&[r#"{"message":"m","a.b":1,"a":{"b":2},"a-b":3,"a_b":3}"#]);
-    check(decoded(|out| bulk::decode(&body, &bulk::Names::default(), out, &mut bulk::Items::default())));
+    check(run_decoder(|out| {
+        bulk::decode(&body, &bulk::FieldMapping::default(), out, &mut bulk::ItemResults::default())
+    }));
     let body = r#"{"streams":[{"values":[["1","m",{"a.b":"1","a-b":"2","a_b":"3"}]]}]}"#;
-    check(decoded(|out| push::decode_json(body, out)));
-    let body =
-        otlp_body(vec![pair("a.b", text("1")), pair("a-b", text("2"))], vec![vec![pair("a_b", text("3"))]]);
-    check(decoded(|out| otlp::decode(&body, out)));
-    check(decoded(|out| hosts::journal(b"MESSAGE=m\na_b=1\na_b=2\na_b=3\n\n", out)));
+    check(run_decoder(|out| push::decode_json(body, out)));
+    let body = otlp_body(
+        vec![key_value("a.b", string_value("1")), key_value("a-b", string_value("2"))],
+        vec![vec![key_value("a_b", string_value("3"))]],
+    );
+    check(run_decoder(|out| otlp::decode(&body, out)));
+    check(run_decoder(|out| hosts::decode_journal(b"MESSAGE=m\na_b=1\na_b=2\na_b=3\n\n", out)));
 }
 
 #[test]
-fn a_repeated_key_of_an_otlp_record_replaces_its_value() {
-    let attributes =
-        [("a.b", "1"), ("c", "2"), ("a-b", "3"), ("a.b", "4")].map(|(key, value)| pair(key, text(value)));
+fn repeated_otlp_key_replaces_value() {
+    let attributes = [("a.b", "1"), ("c", "2"), ("a-b", "3"), ("a.b", "4")]
+        .map(|(key, value)| key_value(key, string_value(value)));
     let body = otlp_body(Vec::new(), vec![attributes.to_vec()]);
-    let (records, _) = decoded(|out| otlp::decode(&body, out)).unwrap();
+    let (records, _) = run_decoder(|out| otlp::decode(&body, out)).unwrap();
     assert_eq!(records[0].3, "a_b=4 a_b_dup1=3 c=2 detected_level=unknown");
 }
 
@@ -52,7 +56,7 @@ fn a_repeated_key_of_an_otlp_record_replaces_its_value() {
 fn collisions_do_not_change_the_stream_or_overwrite_other_fields() {
     let document = r#"{"message":"m","service.name":"a","service_name":"b","service_name_dup1":"c"}"#;
     let metadata = "detected_level=unknown service_name_dup1=c service_name_dup2=a";
-    assert_eq!(decode_document(document, &[]), short("service_name=b", NOW, "m", metadata));
+    assert_eq!(decode_document(document, &[]), record_tuple("service_name=b", NOW, "m", metadata));
 }
 
 #[test]
@@ -67,7 +71,7 @@ fn non_latin_keys_have_distinct_names() {
 fn ignored_fields_are_not_stored() {
     let check = |ignored: &str, document: &str, line: &str, metadata: &str| {
         let metadata = format!("detected_level=unknown{metadata}");
-        let expected = short("service_name=unknown_service", NOW, line, &metadata);
+        let expected = record_tuple("service_name=unknown_service", NOW, line, &metadata);
         assert_eq!(decode_document(document, &[("ignore_fields", ignored)]), expected);
     };
     check("pin", r#"{"pin":"1", "n":2, "pin":3}"#, r#"{"n":2}"#, "");
@@ -80,20 +84,20 @@ fn ignored_fields_are_not_stored() {
 }
 
 #[test]
-fn a_wildcard_does_not_ignore_the_message_or_explicit_labels() {
+fn wildcard_keeps_message_and_explicit_labels() {
     let parameters = [("ignore_fields", "*"), ("_stream_fields", "app")];
     let record = decode_document(r#"{"message":"m","app":"a","n":1}"#, &parameters);
-    assert_eq!(record, short("app=a service_name=a", NOW, "m", "detected_level=unknown"));
+    assert_eq!(record, record_tuple("app=a service_name=a", NOW, "m", "detected_level=unknown"));
 }
 
 #[test]
-fn a_record_that_expands_beyond_the_limit_does_not_fail_the_request() {
-    fn check(decode: impl FnOnce(&mut Recorder<'_>) -> Result<(), Error>) {
-        let (mut taken, mut allowance) = (Taken::default(), Allowance::new(64 << 20));
-        let mut recorder = Recorder::new(&mut taken, &mut allowance, NOW);
-        decode(&mut recorder).unwrap();
-        let rejected = recorder.rejected;
-        assert_eq!((taken.0.len(), rejected.records), (1, 1));
+fn oversized_record_does_not_fail_request() {
+    fn check(decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<(), Error>) {
+        let (mut sink, mut budget) = (CollectingSink::default(), DecodeBudget::new(64 << 20));
+        let mut collector = RecordCollector::new(&mut sink, &mut budget, NOW);
+        decode(&mut collector).unwrap();
+        let rejected = collector.rejected;
+        assert_eq!((sink.0.len(), rejected.records), (1, 1));
         assert!(rejected.reasons[0].contains("after flattening"), "{rejected:?}");
     }
 
@@ -102,19 +106,21 @@ fn a_record_that_expands_beyond_the_limit_does_not_fail_the_request() {
     let flat = format!("{{{}\"z\":1}}", "\"a\":1,".repeat(200_000));
     for document in [nested, flat] {
         let body = bulk_body(&[document.as_str(), "{}"]);
-        check(|out| bulk::decode(&body, &bulk::Names::default(), out, &mut bulk::Items::default()));
+        check(|out| {
+            bulk::decode(&body, &bulk::FieldMapping::default(), out, &mut bulk::ItemResults::default())
+        });
     }
-    let map = Any::KvlistValue(KeyValueList { values: vec![pair("a", text("1")); 1000] });
-    let body = otlp_body(Vec::new(), vec![vec![pair(&key, map)], Vec::new()]);
+    let map = Any::KvlistValue(KeyValueList { values: vec![key_value("a", string_value("1")); 1000] });
+    let body = otlp_body(Vec::new(), vec![vec![key_value(&key, map)], Vec::new()]);
     check(|out| otlp::decode(&body, out));
 }
 
 #[test]
-fn memory_that_the_sink_does_not_share_is_charged_in_full() {
+fn unshared_sink_memory_is_charged_in_full() {
     struct CopyingSink(usize);
 
-    impl Records for CopyingSink {
-        fn record(&mut self, _: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    impl RecordSink for CopyingSink {
+        fn push_record(&mut self, _: &[(&str, &str)], row: &LogRow<'_>) -> bool {
             self.0 += pair_bytes(row.metadata);
             true
         }
@@ -124,9 +130,9 @@ fn memory_that_the_sink_does_not_share_is_charged_in_full() {
         }
     }
 
-    let body = otlp_body(vec![pair("long", text(&"x".repeat(1 << 20)))], vec![Vec::new(); 100]);
-    let (mut sink, mut allowance) = (CopyingSink(0), Allowance::new(16 << 20));
-    let result = otlp::decode(&body, &mut Recorder::new(&mut sink, &mut allowance, NOW));
+    let body = otlp_body(vec![key_value("long", string_value(&"x".repeat(1 << 20)))], vec![Vec::new(); 100]);
+    let (mut sink, mut budget) = (CopyingSink(0), DecodeBudget::new(16 << 20));
+    let result = otlp::decode(&body, &mut RecordCollector::new(&mut sink, &mut budget, NOW));
     assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
     assert!(sink.0 < 24 << 20, "{}", sink.0);
 }
@@ -134,7 +140,8 @@ fn memory_that_the_sink_does_not_share_is_charged_in_full() {
 #[test]
 fn errors_in_the_bulk_response_are_charged() {
     let body = bulk_body(&["x"; 10_000]);
-    let result =
-        decoded(|out| bulk::decode(&body, &bulk::Names::default(), out, &mut bulk::Items::default()));
+    let result = run_decoder(|out| {
+        bulk::decode(&body, &bulk::FieldMapping::default(), out, &mut bulk::ItemResults::default())
+    });
     assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
 }

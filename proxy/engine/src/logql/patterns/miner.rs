@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 /// The wildcard of a pattern. It matches one or more characters.
-const ANY: &str = "<_>";
+const WILDCARD: &str = "<_>";
 /// Punctuation that separates words, as whitespace does.
 const DELIMITERS: &str = "\"',:;=|()[]{}";
 /// Maximum number of words and separators in a pattern. One wildcard replaces the rest of a longer line.
@@ -21,7 +21,7 @@ const MAX_CANDIDATES: usize = 100;
 
 /// A pattern with its line counts.
 #[derive(Debug, PartialEq)]
-pub struct Pattern {
+pub struct LogPattern {
     /// The level of the lines.
     pub level: String,
     /// The pattern, with `<_>` as the wildcard.
@@ -40,14 +40,14 @@ enum TokenKind {
 }
 
 /// A word or a separator.
-struct Token {
+struct LineToken {
     text: String,
     kind: TokenKind,
 }
 
 /// How the lines of a cluster differ in one token, in ascending order of significance.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Difference {
+enum TokenDifference {
     Equal,
     /// The token is variable in all lines.
     Variable,
@@ -58,9 +58,9 @@ enum Difference {
 /// Lines that probably come from one log statement.
 struct LineCluster {
     /// The tokens of the first line.
-    tokens: Vec<Token>,
+    tokens: Vec<LineToken>,
     /// One entry per token.
-    differences: Vec<Difference>,
+    differences: Vec<TokenDifference>,
     /// Line counts by the start of their step, in seconds.
     samples: BTreeMap<i64, u64>,
 }
@@ -69,20 +69,24 @@ impl LineCluster {
     /// Generalizes the pattern to cover a line with the same separators. Returns false and changes nothing if
     /// the line seems to come from a different log statement: two adjacent constants differ, or at least as
     /// many constants differ as are equal.
-    fn try_merge(&mut self, line: &[Token]) -> bool {
-        let compare = |(own, other): (&Token, &Token)| match (own.kind, other.kind) {
-            _ if own.text == other.text => Difference::Equal,
-            (TokenKind::Variable, TokenKind::Variable) => Difference::Variable,
-            _ => Difference::Constant,
+    fn try_merge(&mut self, line: &[LineToken]) -> bool {
+        let compare = |(cluster_token, line_token): (&LineToken, &LineToken)| match (
+            cluster_token.kind,
+            line_token.kind,
+        ) {
+            _ if cluster_token.text == line_token.text => TokenDifference::Equal,
+            (TokenKind::Variable, TokenKind::Variable) => TokenDifference::Variable,
+            _ => TokenDifference::Constant,
         };
         let added = self.tokens.iter().zip(line).map(compare);
-        let merged: Vec<Difference> = added.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
+        let merged: Vec<TokenDifference> =
+            added.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
         let (mut equal, mut changed, mut follows_change) = (0, 0, false);
         for (token, difference) in self.tokens.iter().zip(&merged) {
             match (token.kind, *difference) {
                 (TokenKind::Separator, _) => follows_change &= token.text.trim().is_empty(),
-                (_, Difference::Constant) if follows_change => return false,
-                (_, Difference::Constant) => (changed, follows_change) = (changed + 1, true),
+                (_, TokenDifference::Constant) if follows_change => return false,
+                (_, TokenDifference::Constant) => (changed, follows_change) = (changed + 1, true),
                 (TokenKind::Constant, _) => (equal, follows_change) = (equal + 1, false),
                 (TokenKind::Variable, _) => follows_change = false,
             }
@@ -96,38 +100,39 @@ impl LineCluster {
     fn pattern(&self) -> String {
         let mut text = String::new();
         for (token, difference) in self.tokens.iter().zip(&self.differences) {
-            text.push_str(if *difference == Difference::Equal { token.text.as_str() } else { ANY });
+            text.push_str(if *difference == TokenDifference::Equal { token.text.as_str() } else { WILDCARD });
         }
         escape_captures(&text)
     }
 }
 
 /// Collects lines into clusters.
-pub(super) struct Miner {
+pub(super) struct PatternMiner {
     step_ns: i64,
     /// The clusters, keyed by level and [`cluster_key`].
     clusters: HashMap<(String, String), Vec<LineCluster>>,
 }
 
-impl Miner {
+impl PatternMiner {
     pub(super) fn new(step_ns: i64) -> Self {
         Self { step_ns, clusters: HashMap::new() }
     }
 
     /// Adds occurrences of one line or template. `samples` contains pairs of a timestamp in nanoseconds and a
     /// line count.
-    pub(super) fn take(&mut self, level: &str, line: &str, samples: impl IntoIterator<Item = (i64, u64)>) {
+    pub(super) fn add(&mut self, level: &str, line: &str, samples: impl IntoIterator<Item = (i64, u64)>) {
         let tokens = tokenize(line);
         let clusters = self.clusters.entry((level.to_owned(), cluster_key(&tokens))).or_default();
-        let found = clusters.iter_mut().take(MAX_CANDIDATES).position(|cluster| cluster.try_merge(&tokens));
-        let at = found.unwrap_or_else(|| {
-            let differences = vec![Difference::Equal; tokens.len()];
+        let matching =
+            clusters.iter_mut().take(MAX_CANDIDATES).position(|cluster| cluster.try_merge(&tokens));
+        let index = matching.unwrap_or_else(|| {
+            let differences = vec![TokenDifference::Equal; tokens.len()];
             clusters.push(LineCluster { tokens, differences, samples: BTreeMap::new() });
             clusters.len() - 1
         });
         for (time_ns, lines) in samples {
             let step = time_ns.div_euclid(self.step_ns) * self.step_ns / 1_000_000_000;
-            *clusters[at].samples.entry(step).or_default() += lines;
+            *clusters[index].samples.entry(step).or_default() += lines;
         }
     }
 
@@ -138,7 +143,7 @@ impl Miner {
 
     /// Returns up to `limit` patterns, the most frequent first. Skips patterns that count only one line or
     /// consist only of wildcards.
-    pub(super) fn patterns(self, limit: usize) -> Vec<Pattern> {
+    pub(super) fn into_patterns(self, limit: usize) -> Vec<LogPattern> {
         let mut by_text: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
         for ((level, _), clusters) in self.clusters {
             for cluster in clusters {
@@ -148,29 +153,35 @@ impl Miner {
                 }
             }
         }
-        let count = |pattern: &Pattern| pattern.samples.iter().map(|(_, lines)| *lines).sum::<u64>();
-        let mut found: Vec<Pattern> = by_text
+        let count = |pattern: &LogPattern| pattern.samples.iter().map(|(_, lines)| *lines).sum::<u64>();
+        let mut patterns: Vec<LogPattern> = by_text
             .into_iter()
-            .map(|((text, level), samples)| Pattern { level, text, samples: samples.into_iter().collect() })
-            .filter(|pattern| count(pattern) > 1 && pattern.text.split_whitespace().any(|word| word != ANY))
+            .map(|((text, level), samples)| LogPattern {
+                level,
+                text,
+                samples: samples.into_iter().collect(),
+            })
+            .filter(|pattern| {
+                count(pattern) > 1 && pattern.text.split_whitespace().any(|word| word != WILDCARD)
+            })
             .collect();
         // The sort is stable, so equal counts stay ordered by text and level.
-        found.sort_by_cached_key(|pattern| Reverse(count(pattern)));
-        found.truncate(limit);
-        found
+        patterns.sort_by_cached_key(|pattern| Reverse(count(pattern)));
+        patterns.truncate(limit);
+        patterns
     }
 }
 
 /// Splits a line into alternating words and separators.
-fn tokenize(line: &str) -> Vec<Token> {
+fn tokenize(line: &str) -> Vec<LineToken> {
     let is_separator = |c: char| c.is_whitespace() || DELIMITERS.contains(c);
     let (mut tokens, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
         let in_separator = rest.starts_with(is_separator);
-        let (text, after) =
+        let (text, remainder) =
             rest.split_at(rest.find(|c: char| is_separator(c) != in_separator).unwrap_or(rest.len()));
-        if tokens.len() == MAX_TOKENS || line.len() - after.len() > MAX_PATTERN_BYTES {
-            tokens.push(Token { text: ANY.to_owned(), kind: TokenKind::Variable });
+        if tokens.len() == MAX_TOKENS || line.len() - remainder.len() > MAX_PATTERN_BYTES {
+            tokens.push(LineToken { text: WILDCARD.to_owned(), kind: TokenKind::Variable });
             break;
         }
         let kind = if in_separator {
@@ -180,8 +191,8 @@ fn tokenize(line: &str) -> Vec<Token> {
         } else {
             TokenKind::Variable
         };
-        tokens.push(Token { text: text.to_owned(), kind });
-        rest = after;
+        tokens.push(LineToken { text: text.to_owned(), kind });
+        rest = remainder;
     }
     tokens
 }
@@ -200,12 +211,12 @@ fn is_name_char(c: char) -> bool {
 
 /// Returns the text that all lines of a cluster share: the separators, and the first token if it is a
 /// constant.
-fn cluster_key(tokens: &[Token]) -> String {
+fn cluster_key(tokens: &[LineToken]) -> String {
     let mut key = String::new();
     for token in tokens {
         let is_shared =
             token.kind == TokenKind::Separator || (key.is_empty() && token.kind == TokenKind::Constant);
-        key.push_str(if is_shared { token.text.as_str() } else { ANY });
+        key.push_str(if is_shared { token.text.as_str() } else { WILDCARD });
     }
     key
 }
@@ -216,13 +227,13 @@ fn cluster_key(tokens: &[Token]) -> String {
 fn escape_captures(text: &str) -> String {
     let is_name =
         |name: &str| name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_name_char);
-    let mut pieces = text.split('<');
-    let mut escaped = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        match piece.split_once('>') {
-            Some(("_", rest)) if escaped.ends_with(ANY) => escaped.push_str(rest),
-            Some((name, rest)) if name != "_" && is_name(name) => escaped.extend(["<", name, ANY, rest]),
-            _ => escaped.extend(["<", piece]),
+    let mut segments = text.split('<');
+    let mut escaped = segments.next().unwrap_or_default().to_owned();
+    for segment in segments {
+        match segment.split_once('>') {
+            Some(("_", rest)) if escaped.ends_with(WILDCARD) => escaped.push_str(rest),
+            Some((name, rest)) if name != "_" && is_name(name) => escaped.extend(["<", name, WILDCARD, rest]),
+            _ => escaped.extend(["<", segment]),
         }
     }
     escaped

@@ -5,13 +5,13 @@ use serde::Serialize;
 use tricord_fragment::log::{LogLinesQuery, LogTotals};
 use tricord_logql::ParseError;
 use tricord_logql::ast::{LogExpr, MetricExpr, RangeOp, VectorAggregation};
-use tricord_logql::metric::{Folder, Part, parts};
-use tricord_logql::pipeline::{Needle, Needs, Pipeline, Text, needles};
+use tricord_logql::metric::{PushedAggregation, RangeAggregator, pushed_aggregations};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels, SearchNeedle, TextUsage, needles};
 use tricord_model::Matcher;
 use tricord_series::StepGrid;
 
 use super::LogRange;
-use crate::plan::tree::{ExecutionSite, Step, step};
+use crate::plan::tree::{ExecutionSite, PlanStep, new_step};
 
 /// A read of log lines on the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -24,7 +24,7 @@ pub struct LogRead {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated: Option<StreamEstimate>,
     /// The strings to search for. A block is read only if it may contain at least one string of each entry.
-    pub needles: Vec<Needle>,
+    pub needles: Vec<SearchNeedle>,
     /// Whether the line text is read.
     pub text: bool,
     /// The names of the structured metadata that is read, or `None` for all of it.
@@ -53,22 +53,22 @@ impl From<LogTotals> for StreamEstimate {
 
 impl LogRead {
     fn new(log: &LogExpr, range: LogRange, pipeline: &Pipeline) -> Self {
-        let reads = pipeline.reads();
+        let reads = pipeline.required_columns();
         Self {
             start_ns: range.start_ns,
             end_ns: range.end_ns,
             estimated: None,
             needles: needles(log),
-            text: reads.text == Text::Whole,
+            text: reads.text == TextUsage::Full,
             metadata: reads.metadata,
             matchers: log.matchers.clone(),
         }
     }
 
-    fn step(self) -> Step<Self> {
+    fn into_step(self) -> PlanStep<Self> {
         let selector = LogExpr { matchers: self.matchers.clone(), stages: vec![] };
-        let does = format!("read {selector}");
-        Step { read: Some(self), ..step(ExecutionSite::DataNodes, does, None, vec![]) }
+        let description = format!("read {selector}");
+        PlanStep { read: Some(self), ..new_step(ExecutionSite::DataNodes, description, None, vec![]) }
     }
 }
 
@@ -76,36 +76,47 @@ impl LogRead {
 ///
 /// # Errors
 /// [`ParseError`] if the pipeline is invalid.
-pub fn lines(log: &LogExpr, query: &LogLinesQuery, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
-    let pipeline = Pipeline::new(log, None, &Needs::All, now_ns)?;
+pub fn explain_log_query(
+    log: &LogExpr,
+    query: &LogLinesQuery,
+    now_ns: i64,
+) -> Result<PlanStep<LogRead>, ParseError> {
+    let pipeline = Pipeline::new(log, None, &RequiredLabels::All, now_ns)?;
     let range = LogRange { start_ns: query.start_ns, end_ns: query.end_ns };
-    let first = format!("{} {}", if query.forward { "oldest" } else { "newest" }, query.limit);
-    let read = LogRead::new(log, range, &pipeline).step();
-    let pushed = step(ExecutionSite::DataNodes, format!("{first} of {}", query.query), None, vec![read]);
-    Ok(step(ExecutionSite::Proxy, format!("part 0: {first} of all shards"), Some(0), vec![pushed]))
+    let selection = format!("{} {}", if query.forward { "oldest" } else { "newest" }, query.limit);
+    let read = LogRead::new(log, range, &pipeline).into_step();
+    let pushed =
+        new_step(ExecutionSite::DataNodes, format!("{selection} of {}", query.query), None, vec![read]);
+    Ok(new_step(ExecutionSite::Proxy, format!("part 0: {selection} of all shards"), Some(0), vec![pushed]))
 }
 
 /// Builds the tree of a metric query.
 ///
 /// # Errors
 /// [`ParseError`] if a pipeline is invalid.
-pub fn numbers(expr: &MetricExpr, steps: StepGrid, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
-    let mut parts = parts(expr).into_iter().enumerate();
-    let mut part = || parts.next().map(|(id, part)| of_part(id, &part, steps, now_ns)).transpose();
-    let root = of_expr(expr, &mut part)?;
-    Ok(root.unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {expr}"), None, vec![])))
+pub fn explain_metric_query(
+    expr: &MetricExpr,
+    steps: StepGrid,
+    now_ns: i64,
+) -> Result<PlanStep<LogRead>, ParseError> {
+    let mut parts = pushed_aggregations(expr).into_iter().enumerate();
+    let mut next_subplan = || {
+        parts.next().map(|(id, next_subplan)| explain_subplan(id, &next_subplan, steps, now_ns)).transpose()
+    };
+    let root = explain_expr(expr, &mut next_subplan)?;
+    Ok(root.unwrap_or_else(|| new_step(ExecutionSite::Proxy, format!("constant {expr}"), None, vec![])))
 }
 
-type StepResult = Result<Option<Step<LogRead>>, ParseError>;
+type StepResult = Result<Option<PlanStep<LogRead>>, ParseError>;
 
 /// Returns the step for `expr`, or `None` for a number literal. `next_subplan` returns the step of the next
 /// range aggregation, in source order.
-fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> StepResult) -> StepResult {
-    let (does, inputs) = match expr {
+fn explain_expr(expr: &MetricExpr, next_subplan: &mut dyn FnMut() -> StepResult) -> StepResult {
+    let (description, inputs) = match expr {
         MetricExpr::Number(_) => return Ok(None),
-        MetricExpr::Range(_) => return part(),
+        MetricExpr::Range(_) => return next_subplan(),
         MetricExpr::VectorOf(_) => (expr.to_string(), vec![]),
-        MetricExpr::Vector(vector) => (operator(vector), vec![&*vector.expr]),
+        MetricExpr::Vector(vector) => (format_aggregation(vector), vec![&*vector.expr]),
         MetricExpr::LabelReplace(replace) => {
             (format!("label_replace(…, {:?}, …)", replace.dst), vec![&replace.expr])
         }
@@ -114,38 +125,44 @@ fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> StepResult) -> StepResul
                 MetricExpr::Number(_) => side.to_string(),
                 _ => "…".to_owned(),
             };
-            let does = format!("{} {} {}", side(&binary.left), binary.op.as_str(), side(&binary.right));
-            (does, vec![&binary.left, &binary.right])
+            let description =
+                format!("{} {} {}", side(&binary.left), binary.op.as_str(), side(&binary.right));
+            (description, vec![&binary.left, &binary.right])
         }
     };
     let mut steps = Vec::new();
     for input in inputs {
-        steps.extend(of_expr(input, part)?);
+        steps.extend(explain_expr(input, next_subplan)?);
     }
-    Ok(Some(step(ExecutionSite::Proxy, does, None, steps)))
+    Ok(Some(new_step(ExecutionSite::Proxy, description, None, steps)))
 }
 
-fn operator(vector: &VectorAggregation) -> String {
+fn format_aggregation(vector: &VectorAggregation) -> String {
     let param = vector.param.map(|param| format!("({param}, …)")).unwrap_or_default();
     let groups = vector.grouping.as_ref().map(|groups| format!(" {groups}")).unwrap_or_default();
     format!("{}{param}{groups}", vector.op.as_str())
 }
 
-fn of_part(id: usize, part: &Part, steps: StepGrid, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
-    let folder = Folder::new(part, steps);
-    let pipeline = Pipeline::of_range(&part.range, &folder.needs(), now_ns)?;
-    let (after_ns, until_ns) = folder.times();
+fn explain_subplan(
+    id: usize,
+    part: &PushedAggregation,
+    steps: StepGrid,
+    now_ns: i64,
+) -> Result<PlanStep<LogRead>, ParseError> {
+    let aggregator = RangeAggregator::new(part, steps);
+    let pipeline = Pipeline::for_range_aggregation(&part.range, &aggregator.required_labels(), now_ns)?;
+    let (after_ns, until_ns) = aggregator.time_range();
     let range = LogRange { start_ns: after_ns.saturating_add(1), end_ns: until_ns.saturating_add(1) };
-    let read = LogRead::new(&part.range.log, range, &pipeline).step();
+    let read = LogRead::new(&part.range.log, range, &pipeline).into_step();
     let range = &part.range;
-    let does = match (&part.groups, range.op) {
+    let description = match (&part.groups, range.op) {
         (None, _) => range.to_string(),
         (Some(groups), RangeOp::Max) => format!("max {groups} of {range}"),
         (Some(groups), RangeOp::Min) => format!("min {groups} of {range}"),
         (Some(groups), _) => format!("sum {groups} of {range}"),
     };
-    let pushed = step(ExecutionSite::DataNodes, does, None, vec![read]);
-    Ok(step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed]))
+    let pushed = new_step(ExecutionSite::DataNodes, description, None, vec![read]);
+    Ok(new_step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed]))
 }
 
 #[cfg(test)]
@@ -155,34 +172,40 @@ mod tests {
 
     use super::*;
 
-    fn shown(step: &Step<LogRead>, depth: usize, out: &mut Vec<String>) {
+    fn format_tree(step: &PlanStep<LogRead>, depth: usize, out: &mut Vec<String>) {
         let read = step.read.as_ref().map(|read| {
-            let texts = read.needles.iter().map(|texts| texts.any.join("|")).collect::<Vec<_>>().join(" ");
+            let needle_text = read
+                .needles
+                .iter()
+                .map(|needle_text| needle_text.any.join("|"))
+                .collect::<Vec<_>>()
+                .join(" ");
             let text = if read.text { "text" } else { "no text" };
-            format!(" {}..{} ({texts}) {text} {:?}", read.start_ns, read.end_ns, read.metadata)
+            format!(" {}..{} ({needle_text}) {text} {:?}", read.start_ns, read.end_ns, read.metadata)
         });
-        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
-        out.push(format!("{}{at}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default()));
-        step.steps.iter().for_each(|step| shown(step, depth + 1, out));
+        let prefix = if step.at == ExecutionSite::Proxy { "" } else { "* " };
+        out.push(format!("{}{prefix}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default()));
+        step.steps.iter().for_each(|step| format_tree(step, depth + 1, out));
     }
 
     #[track_caller]
     fn check(query: &str, expected: &[&str]) {
         let steps = StepGrid::from_range(1000, 2000, 100);
         let tree = match parse(query).unwrap() {
-            Expr::Metric(expr) => numbers(&expr, steps, 0),
+            Expr::Metric(expr) => explain_metric_query(&expr, steps, 0),
             Expr::Log(log) => {
-                let query = super::super::lines(&log, LogRange { start_ns: 1, end_ns: 9 }, 7, false);
-                lines(&log, &query, 0)
+                let query =
+                    super::super::build_lines_query(&log, LogRange { start_ns: 1, end_ns: 9 }, 7, false);
+                explain_log_query(&log, &query, 0)
             }
         };
         let mut out = Vec::new();
-        shown(&tree.unwrap(), 0, &mut out);
+        format_tree(&tree.unwrap(), 0, &mut out);
         assert_eq!(out, expected, "{query}");
     }
 
     #[test]
-    fn a_tree_tells_what_runs_where_and_what_is_looked_for() {
+    fn tree_shows_execution_sites_and_search_strings() {
         check(
             "{a=\"b\"} |= \"timeout\" | level=\"warn\"",
             &[

@@ -8,20 +8,20 @@ use super::*;
 /// line.
 #[track_caller]
 fn check(query: &str, expected: &str) {
-    let grid = Grid { start_ms: 0, end_ms: 100_000, step_ms: 10_000 };
+    let grid = EvalGrid { start_ms: 0, end_ms: 100_000, step_ms: 10_000 };
     let expr = parse(query, &ParserOptions::default()).unwrap();
     compare(query, &plan(&expr, grid, &EvalOptions::new(grid)).unwrap(), expected);
 }
 
 #[track_caller]
-fn compare(query: &str, plan: &Plan, expected: &str) {
-    let got = super::super::explain::text(plan);
+fn compare(query: &str, plan: &PromqlPlan, expected: &str) {
+    let actual = super::super::explain::format_plan(plan);
     let expected: Vec<_> = expected.trim().lines().map(str::trim).collect();
-    assert_eq!(got.trim().lines().map(str::trim).collect::<Vec<_>>(), expected, "{query}");
+    assert_eq!(actual.trim().lines().map(str::trim).collect::<Vec<_>>(), expected, "{query}");
 }
 
 #[test]
-fn what_is_local_to_a_series_is_pushed_whole() {
+fn pushes_down_per_series_expressions() {
     check("up", "<part 0>\n0: up");
     check("rate(m[5m] offset 1m) * 2 > 1", "<part 0>\n0: rate(m[5m] offset 1m) * 2 > 1");
     check("clamp_max(abs(-m), time())", "<part 0>\n0: clamp_max(abs(-m), time())");
@@ -31,7 +31,7 @@ fn what_is_local_to_a_series_is_pushed_whole() {
 }
 
 #[test]
-fn constants_stay() {
+fn evaluates_constants_in_the_proxy() {
     check("1 + time()", "1 + time()");
     check("vector(1)", "vector(1)");
     check("hour()", "hour()");
@@ -54,7 +54,7 @@ fn aggregations_run_in_two_phases() {
 }
 
 #[test]
-fn joins_are_pushed_only_where_the_match_implies_the_shard() {
+fn pushes_down_joins_only_if_matches_share_a_shard() {
     check("rate(a[5m]) / rate(b[5m])", "<part 0>\n0: rate(a[5m]) / rate(b[5m])");
     check("sum(a / b)", "<part 0>\n0: sum by () of a / b");
     check("a and b", "<part 0>\n0: a and b");
@@ -70,14 +70,14 @@ fn joins_are_pushed_only_where_the_match_implies_the_shard() {
 
 #[test]
 fn rewritten_labels_end_a_fragment() {
-    let relabelled = r#"label_replace(m, "a", "$1", "b", "(.*)")"#;
-    check(relabelled, &format!("<part 0>\n0: {relabelled} (labels rewritten)"));
-    check(&format!("sum({relabelled})"), &format!("sum(<part 0>)\n0: {relabelled} (labels rewritten)"));
-    check(&format!("abs({relabelled})"), &format!("abs(<part 0>)\n0: {relabelled} (labels rewritten)"));
+    let relabeled = r#"label_replace(m, "a", "$1", "b", "(.*)")"#;
+    check(relabeled, &format!("<part 0>\n0: {relabeled} (labels rewritten)"));
+    check(&format!("sum({relabeled})"), &format!("sum(<part 0>)\n0: {relabeled} (labels rewritten)"));
+    check(&format!("abs({relabeled})"), &format!("abs(<part 0>)\n0: {relabeled} (labels rewritten)"));
 }
 
 #[test]
-fn only_the_proxy_tells_absence() {
+fn evaluates_absent_in_the_proxy() {
     check(r#"absent(m{a="1", b=~"x"})"#, "<part 0>\n0: absent {a=\"1\"} unless m{a=\"1\",b=~\"x\"}");
     check("absent_over_time(m[5m])", "<part 0>\n0: absent {} unless last_over_time(m[5m])");
     check("absent_over_time(m[5m] smoothed)", "absent_over_time(m[5m] smoothed)");
@@ -86,7 +86,7 @@ fn only_the_proxy_tells_absence() {
 }
 
 #[test]
-fn a_subquery_over_a_merge_is_a_query_of_its_own() {
+fn subquery_over_aggregation_uses_its_own_grid() {
     check(
         "max_over_time(sum(m)[30s:15s])",
         "max_over_time(<part 0>[30s:15s])\n0: sum by () of m from 1969-12-31T23:59:45Z to 1970-01-01T00:01:40Z by 15s",
@@ -94,7 +94,7 @@ fn a_subquery_over_a_merge_is_a_query_of_its_own() {
 }
 
 #[test]
-fn former_periods_are_read_where_the_data_lies() {
+fn pushes_down_seasonal_functions() {
     check("seasonal_median(m[5m], 1h, 2)", "<part 0>\n0: seasonal_median(m[5m], 1h, 2)");
     check("sum(seasonal_mad(m[5m], 1h, 2))", "<part 0>\n0: sum by () of seasonal_mad(m[5m], 1h, 2)");
     // Over an aggregation, each period is a separate subplan.
@@ -107,7 +107,7 @@ fn former_periods_are_read_where_the_data_lies() {
 }
 
 #[test]
-fn what_cannot_be_pushed_reads_raw_samples() {
+fn remaining_selectors_read_raw_samples() {
     check("m[5m]", "m[5m]");
     check("quantile_over_time(scalar(q), m[5m])", "quantile_over_time(scalar(<part 0>), m[5m])\n0: q");
     check("sort(m)", "sort(<part 0>)\n0: m");
@@ -115,22 +115,22 @@ fn what_cannot_be_pushed_reads_raw_samples() {
 }
 
 #[test]
-fn for_several_tenants_nothing_is_pushed_that_needs_their_label() {
+fn does_not_push_down_expressions_that_need_the_tenant_label() {
     let check = |query: &str, expected: &str| {
         let expr = parse(query, &ParserOptions::default()).unwrap();
-        let grid = Grid::instant(0);
-        compare(query, &plan_for_several(&expr, grid, &EvalOptions::new(grid)).unwrap(), expected);
+        let grid = EvalGrid::instant(0);
+        compare(query, &plan_multi_tenant(&expr, grid, &EvalOptions::new(grid)).unwrap(), expected);
     };
     check("sum by (job) (rate(m[5m]))", "<part 0>\n0: sum by (job) of rate(m[5m])");
     check("sum by (__tenant_id__) (m)", "<part 0>\n0: sum by (__tenant_id__) of m");
     check("sum by (original___tenant_id__) (m)", "sum by (original___tenant_id__) (<part 0>)\n0: m");
     check("topk(3, m)", "topk(3, <part 0>)\n0: m");
-    let one = "rate(a{__tenant_id__=\"x\"}[5m]) / rate(b{__tenant_id__=\"x\"}[5m])";
-    check(one, &format!("<part 0>\n0: {one}"));
+    let same_tenant = "rate(a{__tenant_id__=\"x\"}[5m]) / rate(b{__tenant_id__=\"x\"}[5m])";
+    check(same_tenant, &format!("<part 0>\n0: {same_tenant}"));
     check("a{__tenant_id__=\"x\"} / b", "<part 0> / <part 1>\n0: a{__tenant_id__=\"x\"}\n1: b");
     // Without the tenant matcher the selector is empty, which data nodes reject.
     check("rate({__tenant_id__=\"x\"}[5m])", "rate({__tenant_id__=\"x\"}[5m])");
     check("absent({__tenant_id__=\"x\"})", "absent({__tenant_id__=\"x\"})");
-    let relabelled = r#"label_replace(m, "a", "$1", "__tenant_id__", "(.*)")"#;
-    check(relabelled, &format!("{}\n0: m", relabelled.replace("(m,", "(<part 0>,")));
+    let relabeled = r#"label_replace(m, "a", "$1", "__tenant_id__", "(.*)")"#;
+    check(relabeled, &format!("{}\n0: m", relabeled.replace("(m,", "(<part 0>,")));
 }

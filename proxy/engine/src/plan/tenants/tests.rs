@@ -14,10 +14,10 @@ fn matcher(name: &str, op: MatchOp, value: &str) -> Matcher {
 }
 
 #[test]
-fn matchers_for_the_tenant_are_told_here() {
+fn evaluates_and_removes_tenant_matchers() {
     use MatchOp::{Equal, NotEqual, NotRegex, Regex};
     let job = matcher("job", Equal, "a");
-    for (op, value, holds) in [
+    for (op, value, is_match) in [
         (Equal, "shop", true),
         (Equal, "pay", false),
         (NotEqual, "shop", false),
@@ -27,83 +27,92 @@ fn matchers_for_the_tenant_are_told_here() {
         (NotRegex, "sh.*", false),
         (NotRegex, "sh", true),
     ] {
-        let found = matchers(&tenant(), &[job.clone(), matcher(TENANT_LABEL, op, value)]);
-        assert_eq!(found, holds.then(|| vec![job.clone()]), "{op:?} {value}");
+        let actual = rewrite_matchers(&tenant(), &[job.clone(), matcher(TENANT_LABEL, op, value)]);
+        assert_eq!(actual, is_match.then(|| vec![job.clone()]), "{op:?} {value}");
     }
-    let stored = matchers(&tenant(), &[matcher(STORED_LABEL, Equal, "x")]);
+    let stored = rewrite_matchers(&tenant(), &[matcher(STORED_TENANT_LABEL, Equal, "x")]);
     assert_eq!(stored, Some(vec![matcher(TENANT_LABEL, Equal, "x")]));
 }
 
 #[test]
-fn alternatives_that_leave_the_tenant_out_go() {
-    let of = |name: &str| vec![matcher(TENANT_LABEL, MatchOp::Equal, name)];
+fn drops_selectors_that_exclude_the_tenant() {
+    let tenant_selector = |name: &str| vec![matcher(TENANT_LABEL, MatchOp::Equal, name)];
     let job = vec![matcher("job", MatchOp::Equal, "a")];
-    assert_eq!(alternatives(&tenant(), &[]), Some(vec![]));
-    assert_eq!(alternatives(&tenant(), &[of("pay")]), None);
-    assert_eq!(alternatives(&tenant(), &[of("pay"), job.clone()]), Some(vec![job.clone()]));
-    assert_eq!(alternatives(&tenant(), &[of("shop"), job]), Some(vec![]), "everything matches");
+    assert_eq!(rewrite_selectors(&tenant(), &[]), Some(vec![]));
+    assert_eq!(rewrite_selectors(&tenant(), &[tenant_selector("pay")]), None);
+    assert_eq!(rewrite_selectors(&tenant(), &[tenant_selector("pay"), job.clone()]), Some(vec![job.clone()]));
+    assert_eq!(
+        rewrite_selectors(&tenant(), &[tenant_selector("shop"), job]),
+        Some(vec![]),
+        "should match everything"
+    );
 }
 
 /// Returns the log query as rewritten for the tenant, or `None` if it excludes the tenant.
-fn lines(query: &str) -> Option<String> {
+fn rewritten_log_query(query: &str) -> Option<String> {
     let query =
-        LogLinesQuery { query: query.into(), start_ns: 0, end_ns: 1, limit: 1, forward: true, from: None };
-    match ask(&tenant(), 0, FragmentBody::LogLines(query)).unwrap()?.body {
+        LogLinesQuery { query: query.into(), start_ns: 0, end_ns: 1, limit: 1, forward: true, cursor: None };
+    match rewrite_fragment(&tenant(), 0, FragmentBody::LogLines(query)).unwrap()?.body {
         FragmentBody::LogLines(query) => Some(query.query),
         body => panic!("{body:?}"),
     }
 }
 
-fn series(query: &str, groups: Option<(bool, Vec<String>)>) -> String {
+fn rewritten_metric_query(query: &str, groups: Option<(bool, Vec<String>)>) -> String {
     let query =
         LogSeriesQuery { query: query.into(), start_ns: 0, end_ns: 1, step_ns: 1, groups, by_names: false };
-    match ask(&tenant(), 0, FragmentBody::LogSeries(query)).unwrap().unwrap().body {
+    match rewrite_fragment(&tenant(), 0, FragmentBody::LogSeries(query)).unwrap().unwrap().body {
         FragmentBody::LogSeries(query) => query.query,
         body => panic!("{body:?}"),
     }
 }
 
 #[test]
-fn pipelines_make_the_label_where_somebody_may_look_at_it() {
+fn pipeline_sets_tenant_label_only_if_it_may_be_used() {
     let label = "label_format original___tenant_id__=__tenant_id__,__tenant_id__=\"shop\"";
-    let same = |query: &str| tricord_logql::parse_checked(query).unwrap().to_string();
+    let normalize = |query: &str| tricord_logql::parse_checked(query).unwrap().to_string();
     for (query, expected) in [
         ("{a=\"b\"}", format!("{{a=\"b\"}} | {label}")),
         ("{a=\"b\"} |= \"x\" | c=\"d\" | json", format!("{{a=\"b\"}} |= \"x\" | c=\"d\" | {label} | json")),
         ("{a=\"b\"} | __tenant_id__=\"x\"", format!("{{a=\"b\"}} | {label} | __tenant_id__=\"x\"")),
         ("{__tenant_id__=\"shop\", a=\"b\"}", format!("{{a=\"b\"}} | {label}")),
     ] {
-        assert_eq!(lines(query), Some(same(&expected)), "{query}");
+        assert_eq!(rewritten_log_query(query), Some(normalize(&expected)), "{query}");
     }
-    assert_eq!(lines("{__tenant_id__=\"pay\", a=\"b\"}"), None);
+    assert_eq!(rewritten_log_query("{__tenant_id__=\"pay\", a=\"b\"}"), None);
     // A sum by other labels does not need the tenant label.
-    let count = same("count_over_time({a=\"b\"} | json [5m])");
+    let count = normalize("count_over_time({a=\"b\"} | json [5m])");
     let by = |name: &str| Some((false, vec![name.to_owned()]));
-    assert_eq!(series(&count, by("c")), count);
-    let told = same(&format!("count_over_time({{a=\"b\"}} | {label} | json [5m])"));
-    assert_eq!(series(&count, by(TENANT_LABEL)), told);
-    assert_eq!(series(&count, None), told);
+    assert_eq!(rewritten_metric_query(&count, by("c")), count);
+    let with_label = normalize(&format!("count_over_time({{a=\"b\"}} | {label} | json [5m])"));
+    assert_eq!(rewritten_metric_query(&count, by(TENANT_LABEL)), with_label);
+    assert_eq!(rewritten_metric_query(&count, None), with_label);
 }
 
 #[test]
-fn a_place_between_lines_is_found_in_each_tenant() {
-    let from = LogPlace { time_ns: 5, stream: 7, before: (1 << PLACE_SHIFT) | 3 };
-    let before: Vec<u64> = (0..3).map(|place| place_for(place, from).before).collect();
-    assert_eq!(before, [(1 << PLACE_SHIFT) - 1, 3, 0]);
+fn converts_cursor_for_each_tenant() {
+    let from = LogCursor { time_ns: 5, stream: 7, preceding_lines: (1 << TENANT_INDEX_SHIFT) | 3 };
+    let before: Vec<u64> =
+        (0..3).map(|tenant_index| cursor_for_tenant(tenant_index, from).preceding_lines).collect();
+    assert_eq!(before, [(1 << TENANT_INDEX_SHIFT) - 1, 3, 0]);
 }
 
 #[test]
-fn the_values_of_the_label_are_names_of_tenants() {
+fn rewrites_stream_queries_on_the_tenant_label() {
     let streams = |detail| LogStreamsQuery { matchers: vec![], start_ns: 0, end_ns: 1, detail };
-    let asked = log_streams(&tenant(), streams(StreamDetail::Values(TENANT_LABEL.into()))).unwrap();
-    assert_eq!(asked.body, FragmentBody::LogStreams(streams(StreamDetail::Names)));
-    assert_eq!(asked.label, Label::Value);
+    let fragment =
+        rewrite_log_streams(&tenant(), streams(StreamDetail::Values(TENANT_LABEL.into()))).unwrap();
+    assert_eq!(fragment.body, FragmentBody::LogStreams(streams(StreamDetail::Names)));
+    assert_eq!(fragment.labeling, TenantLabeling::LabelValue);
     let sums = |names: &[&str]| StreamDetail::Sums(names.iter().map(|name| (*name).to_owned()).collect());
     for (names, expected, label) in [
-        (&["a", TENANT_LABEL][..], &["a"][..], Label::Sets),
-        (&["a", STORED_LABEL], &["a", TENANT_LABEL], Label::Groups),
+        (&["a", TENANT_LABEL][..], &["a"][..], TenantLabeling::LabelSets),
+        (&["a", STORED_TENANT_LABEL], &["a", TENANT_LABEL], TenantLabeling::Groups),
     ] {
-        let asked = log_streams(&tenant(), streams(sums(names))).unwrap();
-        assert_eq!((asked.body, asked.label), (FragmentBody::LogStreams(streams(sums(expected))), label));
+        let fragment = rewrite_log_streams(&tenant(), streams(sums(names))).unwrap();
+        assert_eq!(
+            (fragment.body, fragment.labeling),
+            (FragmentBody::LogStreams(streams(sums(expected))), label)
+        );
     }
 }

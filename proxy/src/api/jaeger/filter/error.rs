@@ -2,6 +2,6 @@
 
 use tricord_proxy_engine::Error;
 
-pub(super) fn wrong(why: impl std::fmt::Display) -> Error {
-    Error::parameter("filter", why)
+pub(super) fn invalid_filter(reason: impl std::fmt::Display) -> Error {
+    Error::invalid_parameter("filter", reason)
 }

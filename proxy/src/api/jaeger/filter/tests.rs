@@ -2,28 +2,28 @@
 
 use super::*;
 
-fn shown(json: &str) -> String {
+fn translate(json: &str) -> String {
     let filter: pb::Call = serde_json::from_str(json).unwrap();
-    query(&filter).unwrap_or_else(|error| format!("refused: {error}"))
+    to_traceql(&filter).unwrap_or_else(|error| format!("rejected: {error}"))
 }
 
 #[test]
-fn long_lists_become_a_pattern_and_long_errors_are_cut() {
-    let list = |of: &str, count: usize| {
+fn long_lists_use_a_regex_and_long_errors_are_truncated() {
+    let list = |operand: &str, count: usize| {
         let values: Vec<String> = (0..count).map(|value| format!("\"GET /{value}\"")).collect();
-        format!(r#"{{"op":"in","args":[{of},{{"list":{{"values":[{}]}}}}]}}"#, values.join(","))
+        format!(r#"{{"op":"in","args":[{operand},{{"list":{{"values":[{}]}}}}]}}"#, values.join(","))
     };
     let name = r#"{"field":{"name":"name","level":"span"}}"#;
-    assert_eq!(shown(&list(name, 2)), r#"{ (name = "GET /0") || (name = "GET /1") }"#);
-    let found = shown(&list(name, 2000));
-    assert!(found.starts_with(r"{ name =~ ") && found.contains(r"|GET \\/1999"), "{found}");
+    assert_eq!(translate(&list(name, 2)), r#"{ (name = "GET /0") || (name = "GET /1") }"#);
+    let result = translate(&list(name, 2000));
+    assert!(result.starts_with(r"{ name =~ ") && result.contains(r"|GET \\/1999"), "{result}");
     let id = r#"{"field":{"name":"traceID","level":"span"}}"#;
-    let refused = shown(&list(id, 2000));
-    assert!(refused.contains("more than 1000 operators") && refused.len() < 1000, "{refused}");
+    let error = translate(&list(id, 2000));
+    assert!(error.contains("more than 1000 operators") && error.len() < 1000, "{error}");
 }
 
 #[test]
-fn filters_become_traceql() {
+fn translates_filters_to_traceql() {
     let size = r#"{"attr":{"key":"size","level":"span"}}"#;
     let name = r#"{"field":{"name":"name","level":"event"}}"#;
     let call = |op: &str, args: &str| format!(r#"{{"op":"{op}","args":[{args}]}}"#);
@@ -95,35 +95,43 @@ fn filters_become_traceql() {
             r#"{ span.size =~ "(?s:.*[^\\p{L}\\p{M}\\p{N}])?(?i:not[^\\p{L}\\p{M}\\p{N}]+found)(?s:[^\\p{L}\\p{M}\\p{N}].*)?" }"#,
         ),
     ] {
-        assert_eq!(shown(&filter), expected, "{filter}");
+        assert_eq!(translate(&filter), expected, "{filter}");
     }
-    let both = shown(&call("fulltext", r#"{"attr":{"key":"a"}},{"list":{"values":["not","found"]}}"#));
-    assert_eq!((both.matches("(?i:not)").count(), both.matches("(?i:found)").count()), (2, 2), "{both}");
-    assert!(both.contains(") && (") && both.contains(") || ("), "{both}");
-    for (filter, why) in [
+    let fulltext =
+        translate(&call("fulltext", r#"{"attr":{"key":"a"}},{"list":{"values":["not","found"]}}"#));
+    assert_eq!(
+        (fulltext.matches("(?i:not)").count(), fulltext.matches("(?i:found)").count()),
+        (2, 2),
+        "{fulltext}"
+    );
+    assert!(fulltext.contains(") && (") && fulltext.contains(") || ("), "{fulltext}");
+    for (filter, expected) in [
         (call("eq", size), "two operands"),
-        (call("like", size), "no call"),
+        (call("like", size), "unknown operator"),
         (call("and", size), "take calls"),
-        (call("eq", &[scalar("1"), scalar("1")].join(",")), "names nothing"),
+        (call("eq", &[scalar("1"), scalar("1")].join(",")), "cannot compare two constants"),
         (call("in", &format!("{size},{}", scalar("1"))), "take a list"),
         (
             call("eq", &format!(r#"{{"field":{{"name":"startTime","level":"span"}}}},{}"#, scalar("x"))),
-            "no time",
+            "not a valid time",
         ),
         (
             call("lt", &format!(r#"{{"field":{{"name":"duration","level":"span"}}}},{}"#, scalar("x"))),
-            "no duration",
+            "not a valid duration",
         ),
-        (call("eq", &format!(r#"{{"field":{{"name":"kind","level":"span"}}}},{}"#, scalar("x"))), "no kind"),
+        (
+            call("eq", &format!(r#"{{"field":{{"name":"kind","level":"span"}}}},{}"#, scalar("x"))),
+            "not a valid kind",
+        ),
         (call("regex", &format!("{size},{}", scalar("("))), "missing closing"),
-        (call("regex", &[field("endTime", "span"), scalar("2026")].join(",")), "takes texts"),
-        (call("eq", &[field("startTime", "span"), field("duration", "span")].join(",")), "one kind"),
-        (call("eq", &[field("age", "span"), scalar("1")].join(",")), "no field"),
+        (call("regex", &[field("endTime", "span"), scalar("2026")].join(",")), "applies only to strings"),
+        (call("eq", &[field("startTime", "span"), field("duration", "span")].join(",")), "different types"),
+        (call("eq", &[field("age", "span"), scalar("1")].join(",")), "unknown field"),
         (call("phrase", &format!(r#"{name},{{"list":{{"values":["a"]}}}}"#)), "take an attribute"),
-        (call("fulltext", &format!(r#"{size},{{"list":{{"values":["a b"]}}}}"#)), "no single word"),
+        (call("fulltext", &format!(r#"{size},{{"list":{{"values":["a b"]}}}}"#)), "not a single word"),
         (call("fulltext", &format!(r#"{size},{{"list":{{"values":["1"],"type":"int"}}}}"#)), "type string"),
     ] {
-        let found = shown(&filter);
-        assert!(found.starts_with("refused") && found.contains(why), "{filter}: {found}");
+        let result = translate(&filter);
+        assert!(result.starts_with("rejected") && result.contains(expected), "{filter}: {result}");
     }
 }

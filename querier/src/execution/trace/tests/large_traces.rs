@@ -1,14 +1,14 @@
 //! Tests that queries give the same results on a projected trace as on its full spans.
 
 use tricord_storage::traces::sort_spans;
-use tricord_traceql::asked::of_stages;
+use tricord_traceql::asked::stage_attributes;
 use tricord_traceql::ast::{Attribute, Body, Scope};
-use tricord_traceql::search::Pipeline;
-use tricord_traceql::shown::Shown;
-use tricord_traceql::spans::{Spans as Known, Tree, Values};
+use tricord_traceql::search::SpansetPipeline;
+use tricord_traceql::shown::SelectedAttributes;
+use tricord_traceql::spans::{AttributeValues, SpanSource, TraceTree};
 
 use super::super::large_traces::ProjectedTrace;
-use super::super::records::Records;
+use super::super::records::RecordSpans;
 use super::*;
 
 fn trace() -> Vec<SpanRecord> {
@@ -20,21 +20,21 @@ fn trace() -> Vec<SpanRecord> {
         if id.is_multiple_of(4) {
             span.attributes.push(attribute("zone", text("us")));
         }
-        let event = |at: u8| Event {
-            name: format!("event-{at}"),
+        let event = |index: u8| Event {
+            name: format!("event-{index}"),
             time_unix_nano: 2000,
-            attributes: vec![attribute("n", Value::IntValue(i64::from(at)))],
+            attributes: vec![attribute("n", Value::IntValue(i64::from(index)))],
             ..Event::default()
         };
         span.events = (0..id % 3).map(event).collect();
-        span.links = (0..id % 2).map(|at| Link { span_id: vec![at; 8], ..Link::default() }).collect();
-        by(["shop", "pay", "stock"][usize::from(id % 3)], &span)
+        span.links = (0..id % 2).map(|index| Link { span_id: vec![index; 8], ..Link::default() }).collect();
+        with_service(["shop", "pay", "stock"][usize::from(id % 3)], &span)
     };
     (1..=60).map(make).collect()
 }
 
 #[test]
-fn what_is_kept_of_a_large_trace_answers_as_its_spans_do() {
+fn projected_trace_matches_full_spans() {
     let mut spans = trace();
     sort_spans(&mut spans);
     for query in [
@@ -49,21 +49,32 @@ fn what_is_kept_of_a_large_trace_answers_as_its_spans_do() {
         "{ link:spanID = \"0000000000000000\" } | select(link:traceID, trace:id, instrumentation:name)",
     ] {
         let Body::Spans(stages) = tricord_traceql::parse(query).unwrap().body else { panic!("{query}") };
-        let mut large = ProjectedTrace::new(spans[0].trace_id, &of_stages(&stages));
-        let twice = spans.iter().chain(&spans[7..9]).rev();
-        assert_eq!(twice.filter(|span| large.add(span)).count(), spans.len(), "each is added once");
-        let large = large.sorted();
-        let answers = |known: &dyn Known| {
-            let (tree, shown) = (Tree::new(known), Shown::new(&stages));
-            let told = |at: usize| -> Vec<(Attribute, Values<'static>)> {
-                shown.of(known, &tree, at).map(|(of, values)| (of.clone(), values.into_owned())).collect()
+        let mut projected = ProjectedTrace::new(spans[0].trace_id, &stage_attributes(&stages));
+        let with_duplicates = spans.iter().chain(&spans[7..9]).rev();
+        assert_eq!(
+            with_duplicates.filter(|span| projected.add(span)).count(),
+            spans.len(),
+            "duplicates must be skipped"
+        );
+        let projected = projected.into_sorted();
+        let evaluate = |source: &dyn SpanSource| {
+            let (tree, selection) = (TraceTree::new(source), SelectedAttributes::new(&stages));
+            let selected = |index: usize| -> Vec<(Attribute, AttributeValues<'static>)> {
+                selection
+                    .values_for_span(source, &tree, index)
+                    .map(|(attribute, values)| (attribute.clone(), values.into_owned()))
+                    .collect()
             };
-            let told: Vec<_> = (0..known.count()).map(told).collect();
-            (Pipeline::new(&stages).run(known, &tree), told, search::overview(&spans[0].trace_id, known))
+            let selected: Vec<_> = (0..source.span_count()).map(selected).collect();
+            (
+                SpansetPipeline::new(&stages).run(source, &tree),
+                selected,
+                search::summarize_trace(&spans[0].trace_id, source),
+            )
         };
-        let expected = answers(&Records(&spans));
+        let expected = evaluate(&RecordSpans(&spans));
         assert!(!expected.0.is_empty(), "{query} finds nothing");
-        assert_eq!(answers(&large), expected, "{query}");
-        assert_eq!(large.names(0, Scope::Span), Vec::<&str>::new());
+        assert_eq!(evaluate(&projected), expected, "{query}");
+        assert_eq!(projected.attribute_names(0, Scope::Span), Vec::<&str>::new());
     }
 }

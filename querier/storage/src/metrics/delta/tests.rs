@@ -5,34 +5,34 @@ use tricord_model::BucketSpan;
 use super::*;
 
 fn point(start_ms: i64, t_ms: i64, value: f64) -> Sample {
-    Sample { t_ms, start_ms, value: Value::Float(value) }
+    Sample { t_ms, start_ms, value: SampleValue::Float(value) }
 }
 
 #[test]
-fn increments_add_up_once_in_any_order() {
+fn increments_count_once_in_any_order() {
     let mut state = None;
-    assert_eq!(add(&mut state, &point(10, 20, 1.0)), Added::Total(point(10, 20, 1.0)));
-    assert_eq!(add(&mut state, &point(30, 40, 2.5)), Added::Total(point(10, 40, 3.5)));
-    assert_eq!(add(&mut state, &point(30, 40, 2.5)), Added::Duplicate);
-    assert_eq!(add(&mut state, &point(20, 30, 4.0)), Added::Late);
-    assert_eq!(add(&mut state, &point(20, 30, 4.0)), Added::Duplicate);
-    assert_eq!(state.as_mut().map(DeltaState::again), Some(point(10, 41, 7.5)));
-    assert_eq!(add(&mut state, &point(40, 50, 1.0)), Added::Total(point(10, 50, 8.5)));
-    assert!(matches!(add(&mut state, &point(40, 50, 9.0)), Added::Refused(_)));
+    assert_eq!(add_increment(&mut state, &point(10, 20, 1.0)), DeltaOutcome::Total(point(10, 20, 1.0)));
+    assert_eq!(add_increment(&mut state, &point(30, 40, 2.5)), DeltaOutcome::Total(point(10, 40, 3.5)));
+    assert_eq!(add_increment(&mut state, &point(30, 40, 2.5)), DeltaOutcome::Duplicate);
+    assert_eq!(add_increment(&mut state, &point(20, 30, 4.0)), DeltaOutcome::Late);
+    assert_eq!(add_increment(&mut state, &point(20, 30, 4.0)), DeltaOutcome::Duplicate);
+    assert_eq!(state.as_mut().map(DeltaState::reemit_total), Some(point(10, 41, 7.5)));
+    assert_eq!(add_increment(&mut state, &point(40, 50, 1.0)), DeltaOutcome::Total(point(10, 50, 8.5)));
+    assert!(matches!(add_increment(&mut state, &point(40, 50, 9.0)), DeltaOutcome::Rejected(_)));
 }
 
 #[test]
-fn entries_bring_replicas_to_the_state_of_the_primary() {
-    let (mut primary, mut replica) = (Totals::default(), Totals::default());
+fn replica_reaches_primary_state_from_entries() {
+    let (mut primary, mut replica) = (DeltaTotals::default(), DeltaTotals::default());
     let increments = [point(10, 20, 1.0), point(30, 40, 2.0), point(20, 30, 4.0), point(40, 50, 8.0)];
     let mut entries = Vec::new();
     for increment in increments {
         let mut state = primary.latest();
-        let total = match add(&mut state, &increment) {
-            Added::Total(total) => total,
-            _ => state.as_mut().unwrap().again(),
+        let total = match add_increment(&mut state, &increment) {
+            DeltaOutcome::Total(total) => total,
+            _ => state.as_mut().unwrap().reemit_total(),
         };
-        primary.validated(state.unwrap());
+        primary.set_validated(state.unwrap());
         entries.push(([total], [increment]));
     }
     for (totals, increments) in entries {
@@ -41,44 +41,44 @@ fn entries_bring_replicas_to_the_state_of_the_primary() {
         assert_eq!(replica.apply(&totals, &increments), None, "applied twice");
     }
     assert_eq!(primary.latest(), replica.latest());
-    assert_eq!(replica.latest().map(|state| state.total), Some(Value::Float(15.0)));
+    assert_eq!(replica.latest().map(|state| state.total), Some(SampleValue::Float(15.0)));
 }
 
 #[test]
-fn what_is_counted_elsewhere_begins_at_nothing_and_never_goes_back() {
-    let one = Value::Float(1.0);
-    let (state, samples) = count(None, &one, 100, 15);
+fn period_count_starts_at_zero_with_increasing_timestamps() {
+    let one = SampleValue::Float(1.0);
+    let (state, samples) = add_period_count(None, &one, 100, 15);
     assert_eq!(samples, [point(85, 85, 0.0), point(85, 100, 1.0)]);
-    let (state, samples) = count(Some(state), &one, 90, 15);
+    let (state, samples) = add_period_count(Some(state), &one, 90, 15);
     assert_eq!(samples, [point(85, 101, 2.0)], "the clock went back");
-    let mut replica = Totals::default();
+    let mut replica = DeltaTotals::default();
     assert_eq!(replica.apply(&samples, &[]), Some(&state));
 }
 
 #[test]
-fn a_total_that_goes_on_says_that_it_has_rested() {
-    let one = Value::Float(1.0);
-    let after = |gap_ms: i64, over_ms| {
-        let (state, _) = count(None, &one, 1000, 15);
-        let (state, samples) = count(Some(state), &one, 1000 + gap_ms, over_ms);
+fn resumed_total_is_padded_with_previous_value() {
+    let one = SampleValue::Float(1.0);
+    let padding_offsets = |gap_ms: i64, period_ms| {
+        let (state, _) = add_period_count(None, &one, 1000, 15);
+        let (state, samples) = add_period_count(Some(state), &one, 1000 + gap_ms, period_ms);
         assert_eq!(samples.last(), Some(&point(985, 1000 + gap_ms, 2.0)));
-        let mut replica = Totals::default();
+        let mut replica = DeltaTotals::default();
         assert_eq!(replica.apply(&samples, &[]), Some(&state));
-        let rested = samples.split_last().unwrap().1;
-        assert!(rested.iter().all(|sample| *sample == point(985, sample.t_ms, 1.0)), "{samples:?}");
-        rested.iter().map(|sample| sample.t_ms - 1000).collect::<Vec<_>>()
+        let padding = samples.split_last().unwrap().1;
+        assert!(padding.iter().all(|sample| *sample == point(985, sample.t_ms, 1.0)), "{samples:?}");
+        padding.iter().map(|sample| sample.t_ms - 1000).collect::<Vec<_>>()
     };
     // A period that runs slightly long causes no padding.
-    assert_eq!((after(15, 15), after(29, 15)), (vec![], vec![]));
-    assert_eq!((after(30, 15), after(50, 15)), (vec![15], vec![20, 35]));
-    assert_eq!(after(100_000, 15), [99_955, 99_970, 99_985]);
-    assert_eq!((after(9, 0), after(9, u64::MAX)), (vec![6, 7, 8], vec![]));
+    assert_eq!((padding_offsets(15, 15), padding_offsets(29, 15)), (vec![], vec![]));
+    assert_eq!((padding_offsets(30, 15), padding_offsets(50, 15)), (vec![15], vec![20, 35]));
+    assert_eq!(padding_offsets(100_000, 15), [99_955, 99_970, 99_985]);
+    assert_eq!((padding_offsets(9, 0), padding_offsets(9, u64::MAX)), (vec![6, 7, 8], vec![]));
 }
 
 #[test]
-fn histograms_add_up_in_the_coarser_resolution() {
+fn histogram_sum_uses_coarser_schema() {
     let histogram = |schema: i32, offset: i32, buckets: &[f64]| {
-        Value::Histogram(Arc::new(FloatHistogram {
+        SampleValue::Histogram(Arc::new(FloatHistogram {
             schema,
             count: buckets.iter().sum(),
             positive_spans: vec![BucketSpan { offset, length: buckets.len() as u32 }],
@@ -87,6 +87,6 @@ fn histograms_add_up_in_the_coarser_resolution() {
         }))
     };
     // Buckets 1 and 2 of schema 1 map to bucket 1 of schema 0. Buckets 3 and 4 map to bucket 2.
-    let sum = sum(&histogram(1, 1, &[1.0, 2.0, 4.0]), &histogram(0, 2, &[8.0])).unwrap();
+    let sum = sum_values(&histogram(1, 1, &[1.0, 2.0, 4.0]), &histogram(0, 2, &[8.0])).unwrap();
     assert_eq!(sum, histogram(0, 1, &[3.0, 12.0]));
 }

@@ -15,30 +15,30 @@ fn labels(n: u32) -> Labels {
 }
 
 #[test]
-fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
-    let mut registry = Registry::default();
-    let tenant = registry.tenant(&Tenant::default());
+fn evicted_series_returns_only_in_later_epoch() {
+    let mut registry = SeriesRegistry::default();
+    let tenant = registry.intern_tenant(&Tenant::default());
     let fingerprint = labels(1).fingerprint();
     let mut encoded = Vec::new();
     labels(1).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
     registry.insert(5, tenant, &labels(1), fingerprint, Epoch(3));
     // The primary validates three entries: they introduce the series, evict it, and introduce it under a new
     // ID.
-    registry.retire(5, Epoch(3));
+    registry.begin_eviction(5, Epoch(3));
     assert_eq!(registry.find(tenant, fingerprint, 0), None);
     let slot = registry.insert(6, tenant, &labels(1), fingerprint, Epoch(3));
     // The entries are then applied.
     assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3), 0).unwrap().is_some());
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
-    let first = registry.slot(5, 0).unwrap();
-    registry.in_slot(first).unwrap().hold();
+    let first = registry.slot_of(5, 0).unwrap();
+    registry.series_mut(first).unwrap().acquire();
     registry.evict(5, Epoch(3));
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
     assert!(registry.get(5).is_some());
     registry.release(5, 0);
     assert!(registry.get(5).is_none());
     // The entry that evicts series 6 is truncated.
-    registry.retire(6, Epoch(3));
+    registry.begin_eviction(6, Epoch(3));
     assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4), 0).unwrap(), slot);
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
 }
@@ -46,42 +46,42 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
 proptest! {
     /// Compares the registry with plain maps over random operations.
     #[test]
-    fn series_are_found_whatever_came_and_went(steps in prop::collection::vec((0u32..12, 0u8..5), 0..120)) {
-        let mut registry = Registry::default();
-        let tenant = registry.tenant(&Tenant::default());
+    fn registry_matches_naive_model(steps in prop::collection::vec((0u32..12, 0u8..5), 0..120)) {
+        let mut registry = SeriesRegistry::default();
+        let tenant = registry.intern_tenant(&Tenant::default());
         // `active` maps each series that is not evicted to its ID. `in_memory` maps IDs to the series, its
         // memtable count and whether it is evicted.
-        let mut known: HashMap<u32, u32> = HashMap::new();
-        let mut held: HashMap<u32, (u32, u32, bool)> = HashMap::new();
+        let mut active: HashMap<u32, u32> = HashMap::new();
+        let mut in_memory: HashMap<u32, (u32, u32, bool)> = HashMap::new();
         let mut guess = 0;
-        for (n, what) in steps {
+        for (n, operation) in steps {
             let fingerprint = labels(n).fingerprint();
             let found = registry.find(tenant, fingerprint, guess);
-            let id = found.and_then(|slot| registry.in_slot(slot)).map(|series| series.id);
-            prop_assert_eq!(id, known.get(&n).copied());
+            let id = found.and_then(|slot| registry.series_mut(slot)).map(|series| series.id);
+            prop_assert_eq!(id, active.get(&n).copied());
             guess = found.map_or(guess, |slot| slot + 1);
-            match (what, id) {
+            match (operation, id) {
                 (0 | 1, None) => {
                     let id = registry.next_id();
                     registry.insert(id, tenant, &labels(n), fingerprint, Epoch(1));
-                    known.insert(n, id);
-                    held.insert(id, (n, 0, false));
+                    active.insert(n, id);
+                    in_memory.insert(id, (n, 0, false));
                 }
                 (0 | 1, Some(id)) => {
-                    let slot = registry.slot(id, 0).unwrap();
-                    registry.in_slot(slot).unwrap().hold();
-                    held.get_mut(&id).unwrap().1 += 1;
+                    let slot = registry.slot_of(id, 0).unwrap();
+                    registry.series_mut(slot).unwrap().acquire();
+                    in_memory.get_mut(&id).unwrap().1 += 1;
                 }
                 (2, Some(id)) => {
                     registry.evict(id, Epoch(1));
-                    known.remove(&n);
-                    held.get_mut(&id).unwrap().2 = true;
+                    active.remove(&n);
+                    in_memory.get_mut(&id).unwrap().2 = true;
                 }
                 (3, _) => {
-                    let parts = |id: &u32| held.get(id).is_some_and(|(of, parts, _)| *of == n && *parts > 0);
-                    if let Some(id) = held.keys().copied().filter(parts).min() {
+                    let is_in_memtable = |id: &u32| in_memory.get(id).is_some_and(|(number, count, _)| *number == n && *count > 0);
+                    if let Some(id) = in_memory.keys().copied().filter(is_in_memtable).min() {
                         registry.release(id, 0);
-                        held.get_mut(&id).unwrap().1 -= 1;
+                        in_memory.get_mut(&id).unwrap().1 -= 1;
                     }
                 }
                 (_, Some(id)) => {
@@ -94,13 +94,13 @@ proptest! {
             if n % 3 == 0 {
                 registry.compact();
             }
-            held.retain(|_, (_, parts, evicted)| *parts > 0 || !*evicted);
-            prop_assert_eq!(registry.len(), held.len());
-            for (id, (n, parts, _)) in &held {
+            in_memory.retain(|_, (_, memtables, evicted)| *memtables > 0 || !*evicted);
+            prop_assert_eq!(registry.len(), in_memory.len());
+            for (id, (n, memtables, _)) in &in_memory {
                 let series = registry.get(*id).unwrap();
-                prop_assert_eq!((registry.labels(series), series.parts()), (labels(*n), *parts));
+                prop_assert_eq!((registry.labels(series), series.memtable_count()), (labels(*n), *memtables));
             }
-            let odd = held.iter().filter(|(_, (n, ..))| n % 2 == 1).map(|(id, _)| *id);
+            let odd = in_memory.iter().filter(|(_, (n, ..))| n % 2 == 1).map(|(id, _)| *id);
             let matcher = Matcher::new("odd", tricord_model::MatchOp::Equal, "yes").unwrap();
             prop_assert_eq!(registry.select(tenant, &[matcher]), odd.collect::<RoaringBitmap>());
         }
@@ -109,11 +109,11 @@ proptest! {
 
 /// With a linear search, this test would take many minutes.
 #[test]
-fn each_of_very_many_tenants_is_found() {
-    let mut registry = Registry::default();
+fn tenant_lookup_scales_to_many_tenants() {
+    let mut registry = SeriesRegistry::default();
     let tenants: Vec<Tenant> = (0..500_000).map(|n| Tenant::new(&format!("tenant-{n}")).unwrap()).collect();
     for _ in 0..2 {
-        assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.tenant(tenant) == number));
+        assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.intern_tenant(tenant) == number));
     }
     assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.find_tenant(tenant) == Some(number)));
     assert_eq!(registry.find_tenant(&Tenant::default()), None);
@@ -121,9 +121,9 @@ fn each_of_very_many_tenants_is_found() {
 }
 
 #[test]
-fn an_id_of_a_cut_entry_is_given_to_another_series() {
-    let mut registry = Registry::default();
-    let tenant = registry.tenant(&Tenant::default());
+fn reuses_id_of_truncated_entry() {
+    let mut registry = SeriesRegistry::default();
+    let tenant = registry.intern_tenant(&Tenant::default());
     registry.insert(5, tenant, &labels(1), labels(1).fingerprint(), Epoch(1));
     registry.insert(5, tenant, &labels(2), labels(2).fingerprint(), Epoch(2));
     assert_eq!((registry.len(), registry.find(tenant, labels(1).fingerprint(), 0)), (1, None));

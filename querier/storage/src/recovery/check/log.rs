@@ -4,155 +4,187 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Seq, ShardId};
 
-use super::rows::Bases;
-use super::{Check, Finding, RESTORE};
+use super::rows::ShardBases;
+use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, StoreChecker};
 use crate::Error;
 use crate::shard::payload::PayloadReader;
-use crate::wal::files::{Files, RealFiles};
-use crate::wal::segment::{self, MAGIC, Segment};
-use crate::wal::{self, Kind, Record, record};
+use crate::wal::files::{OsFileSystem, WalFileSystem};
+use crate::wal::segment::{self, MAGIC, SegmentFile};
+use crate::wal::{self, RecordHeader, RecordKind, record};
 
 /// The range of a shard's entries that the scan has seen.
 #[derive(Default)]
-struct Met {
+struct SeenEntries {
     /// The sequence number before the first entry.
     base: Seq,
     last: Seq,
-    any: bool,
+    has_records: bool,
 }
 
-impl Check<'_> {
+impl StoreChecker<'_> {
     /// Verifies the WAL. Each shard's entries must continue from the base in its state rows.
-    pub(super) fn log(&mut self, bases: &Bases) -> Result<(), Error> {
+    pub(super) fn check_wal(&mut self, bases: &ShardBases) -> Result<(), Error> {
         let dir = wal::directory(self.dir);
-        let segments = match segment::list(&RealFiles, &dir) {
+        let segments = match segment::list(&OsFileSystem, &dir) {
             Ok(segments) => segments,
-            Err(error) if error.is_damage() => {
-                self.find(&dir.display().to_string(), error.to_string(), "entries of any shard", RESTORE);
+            Err(error) if error.is_corruption() => {
+                self.report_problem(
+                    &dir.display().to_string(),
+                    error.to_string(),
+                    "entries of any shard",
+                    RESTORE_DIRECTORY_ADVICE,
+                );
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
-        let mut shards: BTreeMap<ShardId, Met> = BTreeMap::new();
-        for (at, segment) in segments.iter().enumerate() {
-            self.tell("log segments", at as u64, segments.len() as u64);
-            let len = self.segment(segment, at + 1 == segments.len(), &mut shards)?;
-            let end = self.manifest_copy.log_end;
+        let mut shards: BTreeMap<ShardId, SeenEntries> = BTreeMap::new();
+        for (index, segment) in segments.iter().enumerate() {
+            self.report_progress("WAL segments", index as u64, segments.len() as u64);
+            let len = self.check_segment(segment, index + 1 == segments.len(), &mut shards)?;
+            let end = self.ledger.wal_end;
             if end.segment == segment.number && len < end.len {
-                let what = format!("{len} bytes of it read as records, and {} were synced", end.len);
-                self.find(&segment.path.display().to_string(), what, "the newest entries", RESTORE);
+                let problem =
+                    format!("only {len} bytes contain valid records, but {} bytes were synced", end.len);
+                self.report_problem(
+                    &segment.path.display().to_string(),
+                    problem,
+                    "the newest entries",
+                    RESTORE_DIRECTORY_ADVICE,
+                );
             }
             self.report.looked.log_segments += 1;
         }
         let last = segments.last().map_or(0, |segment| segment.number);
-        if last < self.manifest_copy.log_end.segment {
-            let path = segment::path(&dir, self.manifest_copy.log_end.segment);
-            let what = "the segment is missing".to_owned();
-            self.find(&path.display().to_string(), what, "the newest entries", RESTORE);
+        if last < self.ledger.wal_end.segment {
+            let path = segment::path(&dir, self.ledger.wal_end.segment);
+            let problem = "WAL segment is missing".to_owned();
+            self.report_problem(
+                &path.display().to_string(),
+                problem,
+                "the newest entries",
+                RESTORE_DIRECTORY_ADVICE,
+            );
         }
-        self.ends(&dir.display().to_string(), &shards, bases);
+        self.check_continuity(&dir.display().to_string(), &shards, bases);
         Ok(())
     }
 
     /// Verifies that each shard's entries continue from its base and reach the last entry that the ledger
     /// records.
-    fn ends(&mut self, place: &str, shards: &BTreeMap<ShardId, Met>, bases: &Bases) {
+    fn check_continuity(&mut self, path: &str, shards: &BTreeMap<ShardId, SeenEntries>, bases: &ShardBases) {
         for (shard, base) in bases {
-            let met = shards.get(shard).filter(|met| met.any);
-            if let Some(met) = met.filter(|met| met.base > *base) {
-                self.lack(place, *shard, base.next(), met.base);
+            let seen = shards.get(shard).filter(|seen| seen.has_records);
+            if let Some(seen) = seen.filter(|seen| seen.base > *base) {
+                self.report_missing_entries(path, *shard, base.next(), seen.base);
             }
-            let last = met.map_or(*base, |met| met.last.max(*base));
-            let known = self.manifest_copy.shards.get(shard).map_or(Seq(0), |account| account.last);
-            if last < known {
-                self.lack(place, *shard, last.next(), known);
+            let last = seen.map_or(*base, |seen| seen.last.max(*base));
+            let ledger_last = self.ledger.shards.get(shard).map_or(Seq(0), |shard_ledger| shard_ledger.last);
+            if last < ledger_last {
+                self.report_missing_entries(path, *shard, last.next(), ledger_last);
             }
         }
     }
 
-    fn lack(&mut self, place: &str, shard: ShardId, from: Seq, to: Seq) {
-        self.add(Finding {
-            place: place.to_owned(),
-            what: format!("the log lacks entries {from} to {to} of shard {shard}"),
+    fn report_missing_entries(&mut self, path: &str, shard: ShardId, from: Seq, to: Seq) {
+        self.add_finding(CheckFinding {
+            place: path.to_owned(),
+            what: format!("WAL is missing entries {from} to {to} of shard {shard}"),
             shard: Some(shard.0),
-            lost: "what was written with these entries".to_owned(),
-            advice: RESTORE.to_owned(),
-            ..Finding::default()
+            lost: "the writes in these entries".to_owned(),
+            advice: RESTORE_DIRECTORY_ADVICE.to_owned(),
+            ..CheckFinding::default()
         });
     }
 
     /// Verifies a segment and returns the offset at which its records end.
-    fn segment(
+    fn check_segment(
         &mut self,
-        segment: &Segment,
+        segment: &SegmentFile,
         is_last: bool,
-        shards: &mut BTreeMap<ShardId, Met>,
+        shards: &mut BTreeMap<ShardId, SeenEntries>,
     ) -> Result<u64, Error> {
-        let bytes = RealFiles.read(&segment.path)?;
-        let place = segment.path.display().to_string();
+        let bytes = OsFileSystem.read(&segment.path)?;
+        let path = segment.path.display().to_string();
         if bytes.get(..MAGIC.len()) != Some(&MAGIC[..]) {
             if !(is_last && bytes.len() < MAGIC.len()) {
-                let what = "it does not begin like a log segment".to_owned();
-                self.find(&place, what, "entries of any shard", RESTORE);
+                let problem = "invalid WAL segment header".to_owned();
+                self.report_problem(&path, problem, "entries of any shard", RESTORE_DIRECTORY_ADVICE);
             }
             if bytes.len() < MAGIC.len() {
                 return Ok(0);
             }
         }
-        let mut at = MAGIC.len();
-        while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
+        let mut offset = MAGIC.len();
+        while let Some(rest) = bytes.get(offset..).filter(|rest| !rest.is_empty()) {
             let (record, payload) = match record::parse(rest) {
-                Ok(found) => found,
-                Err(why) => match next_record(rest) {
+                Ok(parsed) => parsed,
+                Err(reason) => match find_next_record(rest) {
                     Some((skipped, after_sync)) if after_sync || !is_last => {
-                        let what = format!("at byte {at}: {why}; {skipped} bytes do not read as records");
-                        self.find(&place, what, "the entries in these bytes", RESTORE);
-                        at += skipped;
+                        let problem = format!(
+                            "at byte {offset}: {reason}; skipped {skipped} bytes without valid records"
+                        );
+                        self.report_problem(
+                            &path,
+                            problem,
+                            "the entries in these bytes",
+                            RESTORE_DIRECTORY_ADVICE,
+                        );
+                        offset += skipped;
                         continue;
                     }
                     _ if is_last => break,
                     _ => {
-                        let what = format!("at byte {at}: {why}; the rest does not read as records");
-                        self.find(&place, what, "the entries in these bytes", RESTORE);
+                        let problem = format!(
+                            "at byte {offset}: {reason}; the rest of the segment has no valid records"
+                        );
+                        self.report_problem(
+                            &path,
+                            problem,
+                            "the entries in these bytes",
+                            RESTORE_DIRECTORY_ADVICE,
+                        );
                         break;
                     }
                 },
             };
-            self.record(&place, at, &record, payload, shards);
-            at += record.len as usize;
+            self.check_record(&path, offset, &record, payload, shards);
+            offset += record.len as usize;
         }
-        Ok(at as u64)
+        Ok(offset as u64)
     }
 
-    fn record(
+    fn check_record(
         &mut self,
-        place: &str,
-        at: usize,
-        record: &Record,
+        path: &str,
+        offset: usize,
+        record: &RecordHeader,
         payload: &[u8],
-        shards: &mut BTreeMap<ShardId, Met>,
+        shards: &mut BTreeMap<ShardId, SeenEntries>,
     ) {
-        let met = shards.entry(record.shard).or_default();
+        let seen = shards.entry(record.shard).or_default();
         match record.kind {
-            Kind::Reset => *met = Met { base: record.seq, last: record.seq, any: true },
-            Kind::Cut => {
-                met.last = met.last.min(record.seq);
-                met.base = met.base.min(record.seq);
+            RecordKind::Reset => {
+                *seen = SeenEntries { base: record.seq, last: record.seq, has_records: true }
             }
-            Kind::Entry => {
+            RecordKind::Truncate => {
+                seen.last = seen.last.min(record.seq);
+                seen.base = seen.base.min(record.seq);
+            }
+            RecordKind::Entry => {
                 self.report.looked.log_entries += 1;
-                let before = Seq(record.seq.0.saturating_sub(1));
-                if !met.any {
-                    *met = Met { base: before, last: before, any: true };
+                let previous = Seq(record.seq.0.saturating_sub(1));
+                if !seen.has_records {
+                    *seen = SeenEntries { base: previous, last: previous, has_records: true };
                 }
-                let expected = met.last.next();
-                met.last = record.seq;
+                let expected = seen.last.next();
+                seen.last = record.seq;
                 if expected < record.seq {
-                    self.lack(place, record.shard, expected, before);
+                    self.report_missing_entries(path, record.shard, expected, previous);
                 }
                 if let Err(error) = read_entry(payload) {
-                    let what = format!("at byte {at}: entry {} cannot be read: {error}", record.seq);
-                    self.find(place, what, "what was written with this entry", RESTORE);
+                    let problem = format!("at byte {offset}: cannot decode entry {}: {error}", record.seq);
+                    self.report_problem(path, problem, "the write in this entry", RESTORE_DIRECTORY_ADVICE);
                 }
             }
         }
@@ -161,20 +193,20 @@ impl Check<'_> {
 
 /// Returns the offset of the next valid record, and whether any later record proves that the preceding bytes
 /// were synced.
-fn next_record(bytes: &[u8]) -> Option<(usize, bool)> {
-    let mut found = None;
-    for at in 1..bytes.len() {
-        let rest = &bytes[at..];
-        if !record::may_begin(rest) {
+fn find_next_record(bytes: &[u8]) -> Option<(usize, bool)> {
+    let mut next = None;
+    for offset in 1..bytes.len() {
+        let rest = &bytes[offset..];
+        if !record::is_plausible_header(rest) {
             continue;
         }
         let Ok((record, _)) = record::parse(rest) else { continue };
-        let (first, _) = *found.get_or_insert((at, false));
+        let (first, _) = *next.get_or_insert((offset, false));
         if record.after_sync {
             return Some((first, true));
         }
     }
-    found
+    next
 }
 
 /// Decodes the entire payload of a WAL entry to verify it.

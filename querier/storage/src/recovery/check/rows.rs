@@ -3,99 +3,104 @@
 use std::collections::BTreeMap;
 
 use tricord_model::{Labels, Seq, ShardId, Tenant};
-use tricord_rocks::Rocks;
+use tricord_rocks::RocksDb;
 
-use super::{Check, Finding, REPLACE, RESTORE};
+use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::Error;
 use crate::metrics::deletes;
 use crate::shard::payload::decode_metadata;
-use crate::shard::state::RowsHealth;
-use crate::shard::state::{StoredShard, checked, id_of, read_delta, stored_shards};
-use crate::window::keys::{self, Row};
+use crate::shard::state::StateRowsHealth;
+use crate::shard::state::{StoredShard, list_stored_shards, parse_series_id, read_delta, row_reader};
+use crate::window::keys::{self, StateRowKind};
 
 /// Decodes the key and value of a row.
-type ReadRow<'r> = &'r dyn Fn(&[u8], &[u8]) -> Result<(), Error>;
+type RowDecoder<'r> = &'r dyn Fn(&[u8], &[u8]) -> Result<(), Error>;
 
 /// The WAL base of each shard: the entry up to which replay skips the WAL.
-pub(super) type Bases = BTreeMap<ShardId, Seq>;
+pub(super) type ShardBases = BTreeMap<ShardId, Seq>;
 
-impl Check<'_> {
+impl StoreChecker<'_> {
     /// Verifies all state rows. Returns the bases of the shards that are not void and have a readable meta
     /// row.
-    pub(super) fn rows(&mut self, rocks: &Rocks) -> Result<Bases, Error> {
-        let mut bases = Bases::new();
-        let health = RowsHealth::default();
-        let shards = match stored_shards(rocks, self.manifest_copy.shards.keys().copied(), &health) {
+    pub(super) fn check_rows(&mut self, rocks: &RocksDb) -> Result<ShardBases, Error> {
+        let mut bases = ShardBases::new();
+        let health = StateRowsHealth::default();
+        let shards = match list_stored_shards(rocks, self.ledger.shards.keys().copied(), &health) {
             // Without a ledger, there is no other record of which shards exist.
-            Err(error) if error.is_damage() => {
-                let place = rocks.path().display().to_string();
-                let lost = "which shards there are: the node does not start";
-                self.find(&place, format!("rows of shards: {error}"), lost, RESTORE);
+            Err(error) if error.is_corruption() => {
+                let path = rocks.path().display().to_string();
+                let lost = "the list of shards; the node cannot start";
+                self.report_problem(&path, format!("state rows: {error}"), lost, RESTORE_DIRECTORY_ADVICE);
                 return Ok(bases);
             }
             shards => shards?,
         };
         let total = shards.len() as u64;
-        for (at, StoredShard { id, meta, is_void }) in shards.into_iter().enumerate() {
-            self.tell("rows of shards", at as u64, total);
+        for (index, StoredShard { id, meta, is_void }) in shards.into_iter().enumerate() {
+            self.report_progress("shard states", index as u64, total);
             if is_void {
                 continue;
             }
             self.report.looked.shards += 1;
-            let known = self.manifest_copy.shards.get(&id).cloned().unwrap_or_default();
+            let expected = self.ledger.shards.get(&id).cloned().unwrap_or_default();
             match meta {
                 Ok(meta) => {
                     bases.insert(id, meta.base.seq);
-                    if meta.base.seq < known.base.seq || meta.epoch < known.epoch {
-                        let (found, base) = (meta.base.seq, known.base.seq);
-                        let what = format!("they are those of entry {found}, and had been of entry {base}");
-                        self.damaged_rows(rocks, id, what);
+                    if meta.base.seq < expected.base.seq || meta.epoch < expected.epoch {
+                        let (found, base) = (meta.base.seq, expected.base.seq);
+                        let problem =
+                            format!("rows are at WAL entry {found}, but the ledger records entry {base}");
+                        self.report_corrupt_rows(rocks, id, problem);
                     }
                 }
                 Err(error) => {
-                    self.damaged_rows(rocks, id, error.to_string());
+                    self.report_corrupt_rows(rocks, id, error.to_string());
                     continue;
                 }
             }
-            if let Err(error) = self.content(rocks, id) {
-                if !error.is_damage() {
+            if let Err(error) = self.decode_rows(rocks, id) {
+                if !error.is_corruption() {
                     return Err(error);
                 }
-                self.damaged_rows(rocks, id, error.to_string());
+                self.report_corrupt_rows(rocks, id, error.to_string());
             }
         }
         Ok(bases)
     }
 
-    fn damaged_rows(&mut self, rocks: &Rocks, id: ShardId, what: String) {
-        self.add(Finding {
+    fn report_corrupt_rows(&mut self, rocks: &RocksDb, id: ShardId, problem: String) {
+        self.add_finding(CheckFinding {
             place: rocks.path().display().to_string(),
-            what: format!("rows of shard {id}: {what}"),
+            what: format!("state rows of shard {id}: {problem}"),
             shard: Some(id.0),
-            lost: "the shard takes no writes and answers no queries".to_owned(),
-            advice: REPLACE.to_owned(),
-            ..Finding::default()
+            lost: "the shard rejects all writes and queries".to_owned(),
+            advice: RESYNC_SHARD_ADVICE.to_owned(),
+            ..CheckFinding::default()
         });
     }
 
-    fn content(&mut self, rocks: &Rocks, id: ShardId) -> Result<(), Error> {
-        let mut each = |kind: Row, read: ReadRow<'_>| {
+    fn decode_rows(&mut self, rocks: &RocksDb, id: ShardId) -> Result<(), Error> {
+        let mut scan_rows = |kind: StateRowKind, decode: RowDecoder<'_>| {
             let from = keys::row(id, kind);
-            rocks.scan::<Error>(keys::STATE, &from, &keys::after(&from), &mut |key, row| {
+            rocks.scan::<Error>(keys::STATE, &from, &keys::prefix_end(&from), &mut |key, row| {
                 self.report.looked.rows += 1;
-                read(key, row)?;
+                decode(key, row)?;
                 Ok(true)
             })
         };
-        each(Row::Series, &|key, row| {
-            let input = &mut checked(row)?;
+        scan_rows(StateRowKind::Series, &|key, row| {
+            let input = &mut row_reader(row)?;
             Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
             Labels::decode(input)?;
-            id_of(key).map(drop)
+            parse_series_id(key).map(drop)
         })?;
-        each(Row::Delta, &|key, row| read_delta(row).and_then(|_| id_of(key)).map(drop))?;
-        each(Row::Tombstone, &|_, row| deletes::decode(checked(row)?.rest(), Seq(0)).map(drop))?;
-        each(Row::Metadata, &|_, row| decode_metadata(&mut checked(row)?).map(drop))?;
-        each(Row::Repeats, &|_, row| checked(row).map(drop))
+        scan_rows(StateRowKind::Delta, &|key, row| {
+            read_delta(row).and_then(|_| parse_series_id(key)).map(drop)
+        })?;
+        scan_rows(StateRowKind::Tombstone, &|_, row| {
+            deletes::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
+        })?;
+        scan_rows(StateRowKind::Metadata, &|_, row| decode_metadata(&mut row_reader(row)?).map(drop))?;
+        scan_rows(StateRowKind::RetryHashes, &|_, row| row_reader(row).map(drop))
     }
 }

@@ -4,74 +4,85 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
-use tricord_model::{ShardId, Tenant, moment};
-use tricord_rocks::Rocks;
+use tricord_model::{ShardId, Tenant, format_timestamp};
+use tricord_rocks::RocksDb;
 
-use super::rows::Bases;
-use super::{Check, Finding, Looked, REPLACE};
+use super::rows::ShardBases;
+use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::Error;
-use crate::recovery::damage::Damages;
+use crate::recovery::damage::CorruptionRegistry;
 use crate::shard::ManifestEntry;
-use crate::signal::{Records, SIGNALS};
+use crate::signal::{RecordCounts, SIGNALS};
 use crate::window::cache::ReadCache;
 use crate::window::disk::{DiskReadContext, GenerationReader};
 use crate::window::keys;
-use crate::window::manifest::Manifest;
+use crate::window::manifest::StoredManifest;
 
 /// One generation of one shard.
 #[derive(Clone, Copy)]
 struct ShardGeneration {
     shard: ShardId,
     window_ms: i64,
-    listed: ManifestEntry,
+    entry: ManifestEntry,
 }
 
 impl ShardGeneration {
     fn end_ms(&self, window_len_ms: i64) -> i64 {
-        self.window_ms.saturating_add(window_len_ms.saturating_mul(i64::from(self.listed.windows)))
+        self.window_ms.saturating_add(window_len_ms.saturating_mul(i64::from(self.entry.window_count)))
     }
 }
 
 /// The remedy for a corrupt level 0 file.
-const START: &str = "start the node: it goes on without the file and says what is lost, which is mostly nothing or little; \
-                     then stop it and look again";
+const RESTART_ADVICE: &str = "start the node, which drops the file and reports any lost data (usually little or none); then stop \
+     it and run the check again";
 
-impl Check<'_> {
-    pub(super) fn windows(&mut self, rocks: &Rocks, shards: &Bases) -> Result<(), Error> {
-        if !self.files(rocks)? {
+impl StoreChecker<'_> {
+    pub(super) fn check_windows(&mut self, rocks: &RocksDb, shards: &ShardBases) -> Result<(), Error> {
+        if !self.check_files(rocks)? {
             return Ok(());
         }
-        let manifest = match Manifest::read(rocks, self.window_ms, &self.manifest_copy.generations()) {
+        let manifest = match StoredManifest::read(rocks, self.window_ms, &self.ledger.generations()) {
             Ok(manifest) => manifest,
-            Err(error) if error.is_damage() => {
-                let place = rocks.path().display().to_string();
-                self.find(&place, error.to_string(), "windows of any shard", super::RESTORE);
-                Manifest::default()
+            Err(error) if error.is_corruption() => {
+                let path = rocks.path().display().to_string();
+                self.report_problem(
+                    &path,
+                    error.to_string(),
+                    "windows of any shard",
+                    super::RESTORE_DIRECTORY_ADVICE,
+                );
+                StoredManifest::default()
             }
             Err(error) => return Err(error),
         };
-        for (shard, window_ms, listed) in self.manifest_copy.missing(&manifest) {
-            let what = "it was written out, and RocksDB does not have it any more".to_owned();
-            self.damaged(rocks, ShardGeneration { shard, window_ms, listed }, what);
+        for (shard, window_ms, entry) in self.ledger.missing_generations(&manifest) {
+            let problem = "generation was flushed but is missing from RocksDB".to_owned();
+            self.report_corrupt_generation(rocks, ShardGeneration { shard, window_ms, entry }, problem);
         }
-        let mut parts = Vec::new();
-        for (shard, of_shard) in manifest.live.iter().filter(|(shard, _)| shards.contains_key(shard)) {
-            for (window_ms, manifest) in of_shard {
-                parts.extend(manifest.iter().map(|listed| ShardGeneration {
+        let mut generations = Vec::new();
+        for (shard, shard_manifest) in manifest.live.iter().filter(|(shard, _)| shards.contains_key(shard)) {
+            for (window_ms, manifest) in shard_manifest {
+                generations.extend(manifest.iter().map(|entry| ShardGeneration {
                     shard: *shard,
                     window_ms: *window_ms,
-                    listed: *listed,
+                    entry: *entry,
                 }));
             }
         }
-        parts.sort_unstable_by_key(|part| (part.window_ms, part.listed.number, part.shard));
-        for (at, part) in parts.iter().enumerate() {
-            self.tell("windows", at as u64, parts.len() as u64);
+        generations.sort_unstable_by_key(|generation| {
+            (generation.window_ms, generation.entry.number, generation.shard)
+        });
+        for (index, generation) in generations.iter().enumerate() {
+            self.report_progress("windows", index as u64, generations.len() as u64);
             self.report.looked.windows += 1;
-            match self.part(rocks, *part) {
+            match self.check_generation(rocks, *generation) {
                 Ok(()) => {}
-                Err(Error::Damaged { why, .. } | Error::Corrupt(why)) => self.damaged(rocks, *part, why),
-                Err(error) if error.is_damage() => self.damaged(rocks, *part, error.to_string()),
+                Err(Error::CorruptRange { reason, .. } | Error::Corrupt(reason)) => {
+                    self.report_corrupt_generation(rocks, *generation, reason)
+                }
+                Err(error) if error.is_corruption() => {
+                    self.report_corrupt_generation(rocks, *generation, error.to_string())
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -81,89 +92,90 @@ impl Check<'_> {
     /// Opens every SST file with a point read, which covers the parts of a file that a scan skips. Returns
     /// whether the generations can be read. They cannot while a level 0 file is broken, because only a
     /// startup removes it from RocksDB's file list.
-    fn files(&mut self, rocks: &Rocks) -> Result<bool, Error> {
+    fn check_files(&mut self, rocks: &RocksDb) -> Result<bool, Error> {
         let mut can_read = true;
         for family in keys::FAMILIES {
-            let mut damaged = Vec::new();
-            for (path, first) in rocks.first_keys(family.name)? {
-                match rocks.get(family.name, &first) {
+            let mut corrupt_files = Vec::new();
+            for (path, first_key) in rocks.first_keys(family.name)? {
+                match rocks.get(family.name, &first_key) {
                     Ok(_) => {}
-                    Err(error) if error.is_corruption() => damaged.push((path, error.to_string())),
+                    Err(error) if error.is_corruption() => corrupt_files.push((path, error.to_string())),
                     Err(error) => return Err(error.into()),
                 }
             }
-            let mut first_level = rocks.broken(family.name)?;
-            first_level.retain(|file| file.level == 0 && family.name != keys::STATE);
-            can_read &= first_level.is_empty();
-            for (path, error) in damaged {
+            let mut broken_l0_files = rocks.corrupt_files(family.name)?;
+            broken_l0_files.retain(|file| file.level == 0 && family.name != keys::STATE);
+            can_read &= broken_l0_files.is_empty();
+            for (path, error) in corrupt_files {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                let (lost, advice) = if first_level.iter().any(|file| file.name == name) {
+                let (lost, advice) = if broken_l0_files.iter().any(|file| file.name == name) {
                     (
-                        "what was in the file: windows cannot be looked at before the node has started without it",
-                        START,
+                        "the contents of the file; windows cannot be checked until the node has started \
+                         without it",
+                        RESTART_ADVICE,
                     )
                 } else if error.contains(&name) || !error.contains(".sst") {
-                    ("what is in the file; windows that need it are named below", REPLACE)
+                    ("the contents of the file; the affected windows are listed below", RESYNC_SHARD_ADVICE)
                 } else {
                     // The read failed because of another file, which gets its own finding.
                     continue;
                 };
-                self.find(&path.display().to_string(), error, lost, advice);
+                self.report_problem(&path.display().to_string(), error, lost, advice);
             }
         }
         Ok(can_read)
     }
 
-    fn damaged(&mut self, rocks: &Rocks, part: ShardGeneration, what: String) {
-        let until_ms = part.end_ms(self.window_ms);
-        let (from, until) = (moment(part.window_ms), moment(until_ms));
-        self.add(Finding {
+    fn report_corrupt_generation(&mut self, rocks: &RocksDb, generation: ShardGeneration, problem: String) {
+        let until_ms = generation.end_ms(self.window_ms);
+        let (from, until) = (format_timestamp(generation.window_ms), format_timestamp(until_ms));
+        self.add_finding(CheckFinding {
             place: rocks.path().display().to_string(),
             what: format!(
-                "shard {}, {from} to {until} (generation {}): {what}",
-                part.shard, part.listed.number
+                "shard {}, {from} to {until} (generation {}): {problem}",
+                generation.shard, generation.entry.number
             ),
-            shard: Some(part.shard.0),
-            from_ms: Some(part.window_ms),
+            shard: Some(generation.shard.0),
+            from_ms: Some(generation.window_ms),
             until_ms: Some(until_ms),
-            lost: format!("up to {}", part.listed.records),
-            advice: REPLACE.to_owned(),
+            lost: format!("up to {}", generation.entry.records),
+            advice: RESYNC_SHARD_ADVICE.to_owned(),
         });
     }
 
-    fn part(&mut self, rocks: &Rocks, part: ShardGeneration) -> Result<(), Error> {
-        let mut looked = self.report.looked;
-        let found = read(rocks, self.window_ms, part, &mut looked)?;
-        self.report.looked = looked;
-        compare(found, &part.listed)
+    fn check_generation(&mut self, rocks: &RocksDb, check_generation: ShardGeneration) -> Result<(), Error> {
+        let mut stats = self.report.looked;
+        let actual = read_generation(rocks, self.window_ms, check_generation, &mut stats)?;
+        self.report.looked = stats;
+        check_record_counts(actual, &check_generation.entry)
     }
 }
 
 /// Returns whether a shard's generation is complete and readable.
-pub(crate) fn is_whole(
-    rocks: &Rocks,
+pub(crate) fn is_generation_intact(
+    rocks: &RocksDb,
     window_len_ms: i64,
     shard: ShardId,
-    (window_ms, listed): (i64, ManifestEntry),
+    (window_ms, entry): (i64, ManifestEntry),
 ) -> bool {
-    let part = ShardGeneration { shard, window_ms, listed };
-    let found = read(rocks, window_len_ms, part, &mut Looked::default());
-    found.and_then(|found| compare(found, &listed)).is_ok()
+    let generation = ShardGeneration { shard, window_ms, entry };
+    let actual = read_generation(rocks, window_len_ms, generation, &mut CheckStats::default());
+    actual.and_then(|actual| check_record_counts(actual, &entry)).is_ok()
 }
 
 /// Returns the tenants that have index or data keys in a generation.
-fn tenants(rocks: &Rocks, part: ShardGeneration) -> Result<BTreeSet<Tenant>, Error> {
-    let prefix = keys::shard(part.listed.generation(part.window_ms), part.shard);
+fn list_tenants(rocks: &RocksDb, generation: ShardGeneration) -> Result<BTreeSet<Tenant>, Error> {
+    let prefix = keys::shard(generation.entry.generation(generation.window_ms), generation.shard);
     let mut tenants = BTreeSet::new();
     for family in [keys::INDEX, keys::DATA] {
-        let mut cursor = rocks.cursor(family, &prefix, &keys::after(&prefix))?;
+        let mut cursor = rocks.cursor(family, &prefix, &keys::prefix_end(&prefix))?;
         while let Some((key, _)) = cursor.item() {
             let name = keys::parse_tenant(&prefix, key).and_then(|name| Tenant::new(name).ok());
             let tenant =
-                name.ok_or_else(|| Error::corrupt(format!("a key of family {family} is malformed")))?;
-            cursor.seek(&keys::after(&keys::tenant(
-                part.listed.generation(part.window_ms),
-                part.shard,
+                name.ok_or_else(|| Error::corrupt(format!("malformed key in column family {family}")))?;
+            cursor.seek(&keys::prefix_end(&keys::tenant(
+                generation.entry.generation(generation.window_ms),
+                generation.shard,
                 &tenant,
             )));
             tenants.insert(tenant);
@@ -174,20 +186,23 @@ fn tenants(rocks: &Rocks, part: ShardGeneration) -> Result<BTreeSet<Tenant>, Err
 }
 
 /// Fails if the record counts of a generation differ from its manifest entry.
-fn compare(found: Records, listed: &ManifestEntry) -> Result<(), Error> {
-    if found == listed.records {
+fn check_record_counts(actual: RecordCounts, entry: &ManifestEntry) -> Result<(), Error> {
+    if actual == entry.records {
         return Ok(());
     }
-    Err(Error::corrupt(format!("it has {found}, and its manifest entry says {}", listed.records)))
+    Err(Error::corrupt(format!(
+        "generation contains {actual}, but its manifest entry specifies {}",
+        entry.records
+    )))
 }
 
 /// One tenant's data in a generation that is being checked.
 pub(crate) struct StoredTenant<'a> {
     pub(crate) window_ms: i64,
-    pub(crate) listed: ManifestEntry,
+    pub(crate) entry: ManifestEntry,
     pub(crate) window_len_ms: i64,
-    rocks: &'a Rocks,
-    on: DiskReadContext<'a>,
+    rocks: &'a RocksDb,
+    context: DiskReadContext<'a>,
     shard: ShardId,
     tenant: &'a Tenant,
     cache: &'a ReadCache,
@@ -195,15 +210,15 @@ pub(crate) struct StoredTenant<'a> {
 }
 
 impl<'a> StoredTenant<'a> {
-    pub(crate) fn rocks(&self) -> &'a Rocks {
+    pub(crate) fn rocks(&self) -> &'a RocksDb {
         self.rocks
     }
 
-    pub(crate) fn disk(&self) -> GenerationReader<'a> {
+    pub(crate) fn reader(&self) -> GenerationReader<'a> {
         GenerationReader::new(
-            self.on,
+            self.context,
             self.cache,
-            (self.window_ms, self.listed),
+            (self.window_ms, self.entry),
             self.shard,
             self.tenant,
             self.bytes,
@@ -212,31 +227,37 @@ impl<'a> StoredTenant<'a> {
 
     /// Returns the time range of the generation in milliseconds.
     pub(crate) fn range(&self) -> std::ops::Range<i64> {
-        let len_ms = self.window_len_ms.saturating_mul(i64::from(self.listed.windows));
+        let len_ms = self.window_len_ms.saturating_mul(i64::from(self.entry.window_count));
         self.window_ms..self.window_ms.saturating_add(len_ms)
     }
 }
 
 /// Reads and verifies an entire generation, and returns its record counts.
-fn read(
-    rocks: &Rocks,
+fn read_generation(
+    rocks: &RocksDb,
     window_len_ms: i64,
-    part: ShardGeneration,
-    looked: &mut Looked,
-) -> Result<Records, Error> {
-    let ShardGeneration { shard, window_ms, listed } = part;
+    generation: ShardGeneration,
+    stats: &mut CheckStats,
+) -> Result<RecordCounts, Error> {
+    let ShardGeneration { shard, window_ms, entry } = generation;
     if window_ms.rem_euclid(window_len_ms.max(1)) != 0 {
-        return Err(Error::corrupt("it does not start where a window does"));
+        return Err(Error::corrupt("generation does not start at a window boundary"));
     }
-    let damages = Damages::quiet();
-    let on =
-        DiskReadContext { source: rocks, damages: &damages, shards: None, window_len_ms, patience: None };
-    let mut records = Records::default();
-    for tenant in &tenants(rocks, part)? {
+    let corruptions = CorruptionRegistry::quiet();
+    let context = DiskReadContext {
+        source: rocks,
+        damages: &corruptions,
+        shards: None,
+        window_len_ms,
+        io_policy: None,
+    };
+    let mut records = RecordCounts::default();
+    for tenant in &list_tenants(rocks, generation)? {
         let (cache, bytes) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
-        let of = StoredTenant { window_ms, listed, window_len_ms, rocks, on, shard, tenant, cache, bytes };
+        let stored_tenant =
+            StoredTenant { window_ms, entry, window_len_ms, rocks, context, shard, tenant, cache, bytes };
         for (signal, stored) in SIGNALS {
-            records[signal] += stored.check(&of, looked)?;
+            records[signal] += stored.check(&stored_tenant, stats)?;
         }
     }
     Ok(records)

@@ -11,133 +11,141 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tricord_model::protobuf;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::super::rollup::Detail;
+use super::super::rollup::RollupResolution;
 
-const BITS: usize = 20;
-const PLACES: u64 = 10;
+const BITS_PER_ENTRY: usize = 20;
+const PROBES_PER_ENTRY: u64 = 10;
 /// Field number of `AnyValue.string_value`.
-const STRING_VALUE: u32 = 1;
+const STRING_VALUE_FIELD: u32 = 1;
 
 /// Describes what a query needs from span blocks, so that the reader can skip blocks or read smaller data
 /// instead.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
-    texts: Vec<[u64; 2]>,
-    only_failed: bool,
-    rollups: Option<Detail>,
+pub struct BlockPredicate {
+    attribute_hashes: Vec<[u64; 2]>,
+    errors_only: bool,
+    rollup_resolution: Option<RollupResolution>,
     /// Minimum start time in nanoseconds. Shared between clones, so that a visitor can raise it during a
     /// scan.
-    since_ns: Arc<AtomicU64>,
+    min_start_ns: Arc<AtomicU64>,
 }
 
-impl Wanted {
+impl BlockPredicate {
     /// Creates a predicate that requires all of the key-value pairs, each as a span or resource attribute.
-    pub fn new<'a>(texts: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        let texts = texts.into_iter().map(|(key, text)| [hash(key, Some(text)), hash(key, None)]).collect();
-        Self { texts, ..Self::default() }
+    pub fn new<'a>(attributes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        let attribute_hashes = attributes
+            .into_iter()
+            .map(|(key, value)| [hash_attribute(key, Some(value)), hash_attribute(key, None)])
+            .collect();
+        Self { attribute_hashes, ..Self::default() }
     }
 
     /// Skips subsequent blocks whose spans all start before `start_ns`. The bound never decreases.
-    pub fn only_since(&self, start_ns: u64) {
-        self.since_ns.fetch_max(start_ns, Ordering::Relaxed);
+    pub fn raise_min_start(&self, start_ns: u64) {
+        self.min_start_ns.fetch_max(start_ns, Ordering::Relaxed);
     }
 
-    pub(crate) fn since_ns(&self) -> u64 {
-        self.since_ns.load(Ordering::Relaxed)
+    pub(crate) fn min_start_ns(&self) -> u64 {
+        self.min_start_ns.load(Ordering::Relaxed)
     }
 
     /// Allows the reader to return roll-ups instead of spans if they have the given resolution.
     #[must_use]
-    pub fn or_rollups(self, detail: Option<Detail>) -> Self {
-        Self { rollups: detail, ..self }
+    pub fn with_rollups(self, resolution: Option<RollupResolution>) -> Self {
+        Self { rollup_resolution: resolution, ..self }
     }
 
     /// Sets whether the query needs only error spans. If so, batches may omit other spans and contain
     /// incomplete traces.
     #[must_use]
-    pub fn only_failed(self, only_failed: bool) -> Self {
-        Self { only_failed, ..self }
+    pub fn errors_only(self, errors_only: bool) -> Self {
+        Self { errors_only, ..self }
     }
 
     /// Returns whether the query needs only error spans.
-    pub(crate) fn is_of_failed(&self) -> bool {
-        self.only_failed
+    pub(crate) fn is_errors_only(&self) -> bool {
+        self.errors_only
     }
 
     /// Returns the resolution at which roll-ups can replace spans, if the query allows that.
-    pub(crate) fn rollups(&self) -> Option<&Detail> {
-        self.rollups.as_ref()
+    pub(crate) fn rollup_resolution(&self) -> Option<&RollupResolution> {
+        self.rollup_resolution.as_ref()
     }
 
     /// Returns whether the predicate requires any attributes.
-    pub(crate) fn has_texts(&self) -> bool {
-        !self.texts.is_empty()
+    pub(crate) fn has_attributes(&self) -> bool {
+        !self.attribute_hashes.is_empty()
     }
 
     /// Returns whether a block with this Bloom filter may contain all required attributes.
-    pub(crate) fn may_be_in(&self, filter: &[u8]) -> bool {
-        let has = |hash: u64| places(hash, filter.len()).all(|at| filter[at / 8] >> (at % 8) & 1 == 1);
-        filter.is_empty() || self.texts.iter().all(|either| either.iter().any(|hash| has(*hash)))
+    pub(crate) fn may_match(&self, filter: &[u8]) -> bool {
+        let contains =
+            |hash: u64| bit_positions(hash, filter.len()).all(|bit| filter[bit / 8] >> (bit % 8) & 1 == 1);
+        filter.is_empty()
+            || self
+                .attribute_hashes
+                .iter()
+                .all(|alternatives| alternatives.iter().any(|hash| contains(*hash)))
     }
 }
 
 /// Hashes an attribute. `None` hashes only the key, for a value such as an array that may contain any string.
-fn hash(key: &str, text: Option<&str>) -> u64 {
-    let key = xxh3_64(key.as_bytes());
-    text.map_or(key, |text| hash_text(key, text))
+fn hash_attribute(key: &str, value: Option<&str>) -> u64 {
+    let key_hash = xxh3_64(key.as_bytes());
+    value.map_or(key_hash, |value| hash_string_value(key_hash, value))
 }
 
-fn hash_text(key: u64, text: &str) -> u64 {
-    xxh3_64_with_seed(text.as_bytes(), key)
+fn hash_string_value(key_hash: u64, value: &str) -> u64 {
+    xxh3_64_with_seed(value.as_bytes(), key_hash)
 }
 
-fn places(hash: u64, bytes: usize) -> impl Iterator<Item = usize> {
+fn bit_positions(hash: u64, bytes: usize) -> impl Iterator<Item = usize> {
     let (bits, step) = (bytes as u64 * 8, hash.rotate_left(32) | 1);
-    (0..PLACES).map(move |place| {
-        let at = hash.wrapping_add(step.wrapping_mul(place));
-        ((u128::from(at) * u128::from(bits)) >> 64) as usize
+    (0..PROBES_PER_ENTRY).map(move |probe| {
+        let probe_hash = hash.wrapping_add(step.wrapping_mul(probe));
+        ((u128::from(probe_hash) * u128::from(bits)) >> 64) as usize
     })
 }
 
 /// Builds the Bloom filter of a block.
 #[derive(Debug, Default)]
-pub(super) struct Builder {
+pub(super) struct BloomFilterBuilder {
     hashes: HashSet<u64, foldhash::fast::RandomState>,
-    says_nothing: bool,
+    is_disabled: bool,
 }
 
-impl Builder {
-    pub(super) fn add(&mut self, key: &str, text: Option<&str>) {
-        self.hashes.insert(hash(key, text));
+impl BloomFilterBuilder {
+    pub(super) fn add(&mut self, key: &str, value: Option<&str>) {
+        self.hashes.insert(hash_attribute(key, value));
     }
 
     /// Adds several string values for one key.
-    pub(super) fn add_texts(&mut self, key: &str, texts: &[&str]) {
-        let key = xxh3_64(key.as_bytes());
-        self.hashes.extend(texts.iter().map(|text| hash_text(key, text)));
+    pub(super) fn add_strings(&mut self, key: &str, values: &[&str]) {
+        let key_hash = xxh3_64(key.as_bytes());
+        self.hashes.extend(values.iter().map(|value| hash_string_value(key_hash, value)));
     }
 
     /// Adds the attributes of an encoded OTLP resource.
     pub(super) fn add_resource(&mut self, resource: &[u8]) {
         for attribute in protobuf::messages(resource, 1) {
             let (key, value) = (protobuf::text(attribute, 1), protobuf::bytes(attribute, 2));
-            let text = protobuf::text(value, STRING_VALUE);
-            self.add(key, (!text.is_empty()).then_some(text));
+            let string_value = protobuf::text(value, STRING_VALUE_FIELD);
+            self.add(key, (!string_value.is_empty()).then_some(string_value));
         }
     }
 
     /// Makes the filter match everything, because the block has attributes that were not added.
-    pub(super) fn give_up(&mut self) {
-        self.says_nothing = true;
+    pub(super) fn disable(&mut self) {
+        self.is_disabled = true;
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
-        if self.says_nothing {
+        if self.is_disabled {
             return Vec::new();
         }
-        let mut filter = vec![0u8; (self.hashes.len() * BITS).div_ceil(8).max(1)];
+        let mut filter = vec![0u8; (self.hashes.len() * BITS_PER_ENTRY).div_ceil(8).max(1)];
         for hash in &self.hashes {
-            places(*hash, filter.len()).for_each(|at| filter[at / 8] |= 1 << (at % 8));
+            bit_positions(*hash, filter.len()).for_each(|bit| filter[bit / 8] |= 1 << (bit % 8));
         }
         filter
     }
@@ -148,26 +156,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_found_and_little_else() {
-        let mut filter = Builder::default();
+    fn finds_all_entries_with_few_false_positives() {
+        let mut filter = BloomFilterBuilder::default();
         (0..5_000).for_each(|user| filter.add("user.id", Some(&format!("user-{user}"))));
         filter.add("tags", None);
         let filter = filter.finish();
-        let is_found = |key: &str, text: &str| Wanted::new([(key, text)]).may_be_in(&filter);
+        let is_found = |key: &str, text: &str| BlockPredicate::new([(key, text)]).may_match(&filter);
         assert!((0..5_000).all(|user| is_found("user.id", &format!("user-{user}"))));
         assert!(is_found("tags", "any of a list"));
-        let wrong = (5_000..15_000).filter(|user| is_found("user.id", &format!("user-{user}"))).count();
-        assert!(wrong < 50, "{wrong}");
-        assert!(!Wanted::new([("user.id", "user-1"), ("order.id", "user-1")]).may_be_in(&filter));
-        assert!(Wanted::default().may_be_in(&filter));
+        let false_positives =
+            (5_000..15_000).filter(|user| is_found("user.id", &format!("user-{user}"))).count();
+        assert!(false_positives < 50, "{false_positives}");
+        assert!(!BlockPredicate::new([("user.id", "user-1"), ("order.id", "user-1")]).may_match(&filter));
+        assert!(BlockPredicate::default().may_match(&filter));
     }
 
     #[test]
-    fn an_empty_filter_denies_nothing() {
-        let mut filter = Builder::default();
+    fn disabled_filter_matches_everything() {
+        let mut filter = BloomFilterBuilder::default();
         filter.add("a", Some("b"));
-        filter.give_up();
-        assert!(Wanted::new([("c", "d")]).may_be_in(&filter.finish()));
-        assert!(!Wanted::new([("c", "d")]).may_be_in(&Builder::default().finish()));
+        filter.disable();
+        assert!(BlockPredicate::new([("c", "d")]).may_match(&filter.finish()));
+        assert!(!BlockPredicate::new([("c", "d")]).may_match(&BloomFilterBuilder::default().finish()));
     }
 }

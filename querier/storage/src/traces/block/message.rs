@@ -14,7 +14,7 @@ use itoa::{Buffer, Integer};
 
 use tricord_model::SpanRecord;
 use tricord_model::codec::Writer;
-use tricord_model::protobuf::{Fields, Wire, bytes, number, short_pair, text};
+use tricord_model::protobuf::{ProtoFields, WireValue, bytes, number, parse_short_key_value, text};
 
 use column::{BOOL, CODE, FLAGS, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 
@@ -46,43 +46,43 @@ pub mod column {
 
 /// A column value: a string borrowed from the span, or the range of a formatted value in a scratch buffer.
 #[derive(Clone, Debug)]
-pub(super) enum Text<'a> {
-    There(&'a str),
-    Made(Range<usize>),
+pub(super) enum FieldText<'a> {
+    Borrowed(&'a str),
+    Formatted(Range<usize>),
 }
 
-impl Text<'_> {
+impl FieldText<'_> {
     /// Returns the value. `scratch` is the buffer that holds the formatted values.
-    pub(super) fn shown<'t>(&'t self, made: &'t str) -> &'t str {
+    pub(super) fn as_str<'t>(&'t self, scratch: &'t str) -> &'t str {
         match self {
-            Self::There(text) => text,
-            Self::Made(range) => &made[range.clone()],
+            Self::Borrowed(text) => text,
+            Self::Formatted(range) => &scratch[range.clone()],
         }
     }
 }
 
 /// A column's letter and its attribute key. The key is empty for span fields.
-pub(super) type Name<'a> = (u8, &'a str);
+pub(super) type ColumnName<'a> = (u8, &'a str);
 
 /// A span message split into column values and raw bytes.
 #[derive(Debug, Default)]
-pub(super) struct Parts<'a> {
+pub(super) struct DecomposedSpan<'a> {
     /// Column names and values, in message order.
-    pub(super) pairs: Vec<(Name<'a>, Text<'a>)>,
+    pub(super) pairs: Vec<(ColumnName<'a>, FieldText<'a>)>,
     /// The raw fields between the attributes and the status.
-    pub(super) rest: &'a [u8],
+    pub(super) remainder: &'a [u8],
     pub(super) parent: &'a [u8],
     /// Whether [`reassemble`] reproduces the message exactly. This holds if the fields are in order and their
     /// re-encoded lengths add up to the message length, which rules out overlong encodings and unknown
     /// fields.
-    pub(super) is_exact: bool,
+    pub(super) round_trips: bool,
 }
 
 /// Avoids formatting single digits, which covers most span kinds and status codes.
 const DIGITS: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
 
-fn push_number(number: impl Integer, made: &mut String) {
-    made.push_str(Buffer::new().format(number));
+fn push_number(number: impl Integer, scratch: &mut String) {
+    scratch.push_str(Buffer::new().format(number));
 }
 
 /// Returns the encoded size of a length-delimited field with a one-byte tag and `len` bytes of content.
@@ -91,39 +91,39 @@ fn field_len(len: usize) -> usize {
 }
 
 /// Splits a span message into `parts`, and appends formatted values to `scratch`.
-pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mut String) {
+pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'a>, scratch: &mut String) {
     parts.pairs.clear();
-    (parts.rest, parts.parent) = (&[], &[]);
-    let number_text = |number: u64, made: &mut String| {
+    (parts.remainder, parts.parent) = (&[], &[]);
+    let number_text = |number: u64, scratch: &mut String| {
         if let Some(digit) = DIGITS.get(number as usize) {
-            return Text::There(digit);
+            return FieldText::Borrowed(digit);
         }
-        let start = made.len();
-        push_number(number, made);
-        Text::Made(start..made.len())
+        let start = scratch.len();
+        push_number(number, scratch);
+        FieldText::Formatted(start..scratch.len())
     };
     // `last_rank` checks the field order, `seen_fields` is a bit set of ranks, and `len` is the re-encoded
     // length.
-    let (mut place, mut seen, mut len, mut is_exact) = (0, 0u32, 0, true);
-    let (mut fields, whole) = (Fields(&record.span), &record.span[..]);
-    let mut rest: Option<Range<usize>> = None;
+    let (mut last_rank, mut seen_fields, mut len, mut round_trips) = (0, 0u32, 0, true);
+    let (mut fields, encoded) = (ProtoFields(&record.span), &record.span[..]);
+    let mut remainder: Option<Range<usize>> = None;
     loop {
-        let start = whole.len() - fields.0.len();
+        let start = encoded.len() - fields.0.len();
         let Some((field, wire)) = fields.next() else { break };
-        let end = whole.len() - fields.0.len();
-        let mut there = || {
+        let end = encoded.len() - fields.0.len();
+        let mut borrowed_text = || {
             let text = std::str::from_utf8(wire.bytes());
-            is_exact &= text.is_ok() && matches!(wire, Wire::Bytes(_));
-            Text::There(text.unwrap_or_default())
+            round_trips &= text.is_ok() && matches!(wire, WireValue::Bytes(_));
+            FieldText::Borrowed(text.unwrap_or_default())
         };
         len += match field {
             1 | 2 => {
-                let (id, known) = (wire.bytes(), [&record.trace_id.0[..], &record.span_id]);
-                is_exact &= id == known[field as usize - 1];
+                let (id, expected) = (wire.bytes(), [&record.trace_id.0[..], &record.span_id]);
+                round_trips &= id == expected[field as usize - 1];
                 field_len(id.len())
             }
             3 => {
-                parts.pairs.push(((STATE.as_bytes()[0], ""), there()));
+                parts.pairs.push(((STATE.as_bytes()[0], ""), borrowed_text()));
                 field_len(wire.bytes().len())
             }
             4 => {
@@ -131,89 +131,93 @@ pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mu
                 if parts.parent.is_empty() { 0 } else { field_len(parts.parent.len()) }
             }
             5 => {
-                parts.pairs.push(((NAME.as_bytes()[0], ""), there()));
+                parts.pairs.push(((NAME.as_bytes()[0], ""), borrowed_text()));
                 field_len(wire.bytes().len())
             }
             6 => {
-                parts.pairs.push(((KIND.as_bytes()[0], ""), number_text(wire.number(), made)));
-                is_exact &= matches!(wire, Wire::Varint(_));
+                parts.pairs.push(((KIND.as_bytes()[0], ""), number_text(wire.number(), scratch)));
+                round_trips &= matches!(wire, WireValue::Varint(_));
                 1 + Writer::u64_len(wire.number())
             }
             7 | 8 => {
-                let known = [record.start_ns, record.end_ns][field as usize - 7];
-                is_exact &= wire == Wire::Fixed64(known) && known > 0;
+                let expected = [record.start_ns, record.end_ns][field as usize - 7];
+                round_trips &= wire == WireValue::Fixed64(expected) && expected > 0;
                 9
             }
             9 => {
-                is_exact &= matches!(wire, Wire::Bytes(_));
-                let (pair, value_len) = attribute(wire.bytes(), made);
+                round_trips &= matches!(wire, WireValue::Bytes(_));
+                let (pair, value_len) = decompose_attribute(wire.bytes(), scratch);
                 parts.pairs.push(pair);
                 1 + Writer::bytes_len(value_len)
             }
             10..=14 => {
-                rest = Some(rest.map_or(start, |rest| rest.start)..end);
+                remainder = Some(remainder.map_or(start, |range| range.start)..end);
                 end - start
             }
             15 => {
                 let (status, message) = (wire.bytes(), text(wire.bytes(), 2));
                 // A fixed-width status code would be re-encoded as a varint.
-                let is_plain = |(field, wire)| field != 3 || matches!(wire, Wire::Varint(_));
-                is_exact &= matches!(wire, Wire::Bytes(_)) && Fields(status).all(is_plain);
+                let is_code_varint = |(field, wire)| field != 3 || matches!(wire, WireValue::Varint(_));
+                round_trips &= matches!(wire, WireValue::Bytes(_)) && ProtoFields(status).all(is_code_varint);
                 let mut status_len = 0;
                 if !message.is_empty() {
-                    parts.pairs.push(((MESSAGE.as_bytes()[0], ""), Text::There(message)));
+                    parts.pairs.push(((MESSAGE.as_bytes()[0], ""), FieldText::Borrowed(message)));
                     status_len += field_len(message.len());
-                    is_exact &= status[0] == 2 << 3 | 2;
+                    round_trips &= status[0] == 2 << 3 | 2;
                 }
                 let code = number(status, 3);
                 status_len += if code > 0 { 1 + Writer::u64_len(code) } else { 0 };
-                parts.pairs.push(((CODE.as_bytes()[0], ""), number_text(code, made)));
+                parts.pairs.push(((CODE.as_bytes()[0], ""), number_text(code, scratch)));
                 field_len(status_len)
             }
             16 => {
-                parts.pairs.push(((FLAGS.as_bytes()[0], ""), number_text(wire.number(), made)));
-                is_exact &= matches!(wire, Wire::Fixed32(_));
+                parts.pairs.push(((FLAGS.as_bytes()[0], ""), number_text(wire.number(), scratch)));
+                round_trips &= matches!(wire, WireValue::Fixed32(_));
                 6
             }
             _ => 0,
         };
         // Attributes may repeat. So may the fields of the remainder, which share rank 10.
-        let own = if (10..=14).contains(&field) { 10 } else { field };
-        is_exact &= own > place || (own == place && matches!(own, 9 | 10));
-        (place, seen) = (own, seen | 1 << own.min(31));
+        let rank = if (10..=14).contains(&field) { 10 } else { field };
+        round_trips &= rank > last_rank || (rank == last_rank && matches!(rank, 9 | 10));
+        (last_rank, seen_fields) = (rank, seen_fields | 1 << rank.min(31));
     }
-    let needed = [(1, true), (2, true), (7, record.start_ns > 0), (8, record.end_ns > 0)];
-    is_exact &= needed.iter().all(|(field, is_there)| (seen >> field & 1 == 1) == *is_there);
-    parts.is_exact = is_exact && len == whole.len();
-    parts.rest = rest.map_or(&[], |rest| &whole[rest]);
+    let required = [(1, true), (2, true), (7, record.start_ns > 0), (8, record.end_ns > 0)];
+    round_trips &=
+        required.iter().all(|(field, is_required)| (seen_fields >> field & 1 == 1) == *is_required);
+    parts.round_trips = round_trips && len == encoded.len();
+    parts.remainder = remainder.map_or(&[], |range| &encoded[range]);
 }
 
 /// Returns an attribute's column name and value, and its re-encoded length.
-fn attribute<'a>(key_value: &'a [u8], made: &mut String) -> ((Name<'a>, Text<'a>), usize) {
-    let (key, value) = match short_pair(key_value) {
+fn decompose_attribute<'a>(
+    key_value: &'a [u8],
+    scratch: &mut String,
+) -> ((ColumnName<'a>, FieldText<'a>), usize) {
+    let (key, value) = match parse_short_key_value(key_value) {
         Some((key, value)) => (std::str::from_utf8(key).unwrap_or_default(), value),
         None => (text(key_value, 1), bytes(key_value, 2)),
     };
-    let start = made.len();
-    let (kind, value_len) = match Fields(value).next() {
-        Some((1, Wire::Bytes(text))) => match std::str::from_utf8(text) {
+    let start = scratch.len();
+    let (kind, value_len) = match ProtoFields(value).next() {
+        Some((1, WireValue::Bytes(text))) => match std::str::from_utf8(text) {
             Ok(text) => {
                 let len = attribute_len(key_value, key, field_len(text.len()));
-                return (((TEXT, key), Text::There(text)), len);
+                return (((TEXT, key), FieldText::Borrowed(text)), len);
             }
             Err(_) => (OTHER, 0),
         },
-        Some((2, Wire::Varint(truth))) if truth <= i64::MAX as u64 => {
-            push_number(truth, made);
-            (BOOL, 1 + Writer::u64_len(truth))
+        Some((2, WireValue::Varint(flag))) if flag <= i64::MAX as u64 => {
+            push_number(flag, scratch);
+            (BOOL, 1 + Writer::u64_len(flag))
         }
-        Some((3, Wire::Varint(number))) => {
-            push_number(number as i64, made);
+        Some((3, WireValue::Varint(number))) => {
+            push_number(number as i64, scratch);
             (INT, 1 + Writer::u64_len(number))
         }
-        Some((4, Wire::Fixed64(bits))) if f64::from_bits(bits).is_finite() => {
+        Some((4, WireValue::Fixed64(bits))) if f64::from_bits(bits).is_finite() => {
             // Writing to a `String` cannot fail.
-            let _ = write!(made, "{:?}", f64::from_bits(bits));
+            let _ = write!(scratch, "{:?}", f64::from_bits(bits));
             (FLOAT, 9)
         }
         _ => (OTHER, 0),
@@ -222,10 +226,10 @@ fn attribute<'a>(key_value: &'a [u8], made: &mut String) -> ((Name<'a>, Text<'a>
     if kind == OTHER {
         len = key_value.len();
         key_value.iter().for_each(|byte| {
-            let _ = write!(made, "{byte:02x}");
+            let _ = write!(scratch, "{byte:02x}");
         });
     }
-    (((kind, key), Text::Made(start..made.len())), len)
+    (((kind, key), FieldText::Formatted(start..scratch.len())), len)
 }
 
 /// Returns an attribute's re-encoded length, or 0 if its value precedes its key, so that the round-trip check
@@ -240,84 +244,84 @@ fn attribute_len(key_value: &[u8], key: &str, value_len: usize) -> usize {
 }
 
 /// The parts of a span that are not stored in string columns.
-pub(super) struct Fixed<'a> {
+pub(super) struct FixedFields<'a> {
     pub(super) trace_id: &'a [u8; 16],
     pub(super) span_id: &'a [u8; 8],
     pub(super) parent: &'a [u8],
     pub(super) start_ns: u64,
     pub(super) end_ns: u64,
-    pub(super) rest: &'a [u8],
+    pub(super) remainder: &'a [u8],
 }
 
-fn key(field: u64, wire: u64, out: &mut Writer<'_>) {
+fn write_tag(field: u64, wire: u64, out: &mut Writer<'_>) {
     out.u64(field << 3 | wire);
 }
 
-fn length_delimited(field: u64, bytes: &[u8], out: &mut Writer<'_>) {
-    key(field, 2, out);
+fn write_length_delimited(field: u64, bytes: &[u8], out: &mut Writer<'_>) {
+    write_tag(field, 2, out);
     out.bytes(bytes);
 }
 
 /// Encodes a span message from its parts. The inverse of [`decompose`].
-pub(super) fn join<'a>(
-    fixed: &Fixed<'_>,
-    pairs: impl Iterator<Item = (Name<'a>, &'a str)> + Clone,
-    to: &mut Vec<u8>,
+pub(super) fn reassemble<'a>(
+    fixed: &FixedFields<'_>,
+    pairs: impl Iterator<Item = (ColumnName<'a>, &'a str)> + Clone,
+    buffer: &mut Vec<u8>,
 ) {
-    let out = &mut Writer::new(to);
-    length_delimited(1, fixed.trace_id, out);
-    length_delimited(2, fixed.span_id, out);
+    let out = &mut Writer::new(buffer);
+    write_length_delimited(1, fixed.trace_id, out);
+    write_length_delimited(2, fixed.span_id, out);
     let field = |name: &str| {
         let name = name.as_bytes()[0];
         pairs.clone().find(|((letter, _), _)| *letter == name).map(|(_, text)| text)
     };
     let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok());
     if let Some(state) = field(STATE) {
-        length_delimited(3, state.as_bytes(), out);
+        write_length_delimited(3, state.as_bytes(), out);
     }
     if !fixed.parent.is_empty() {
-        length_delimited(4, fixed.parent, out);
+        write_length_delimited(4, fixed.parent, out);
     }
     if let Some(name) = field(NAME) {
-        length_delimited(5, name.as_bytes(), out);
+        write_length_delimited(5, name.as_bytes(), out);
     }
     if let Some(kind) = number(KIND) {
-        key(6, 0, out);
+        write_tag(6, 0, out);
         out.u64(kind);
     }
     for (field, time) in [(7, fixed.start_ns), (8, fixed.end_ns)] {
         if time > 0 {
-            key(field, 1, out);
+            write_tag(field, 1, out);
             out.raw(&time.to_le_bytes());
         }
     }
     for ((kind, name), text) in pairs.clone().filter(|((letter, _), _)| letter.is_ascii_lowercase()) {
-        key(9, 2, out);
-        join_attribute(kind, name, text, out);
+        write_tag(9, 2, out);
+        write_attribute(kind, name, text, out);
     }
-    out.raw(fixed.rest);
+    out.raw(fixed.remainder);
     if let Some(code) = number(CODE) {
         let mut status = Vec::new();
         let inner = &mut Writer::new(&mut status);
         if let Some(message) = field(MESSAGE) {
-            length_delimited(2, message.as_bytes(), inner);
+            write_length_delimited(2, message.as_bytes(), inner);
         }
         if code > 0 {
-            key(3, 0, inner);
+            write_tag(3, 0, inner);
             inner.u64(code);
         }
-        length_delimited(15, &status, out);
+        write_length_delimited(15, &status, out);
     }
     if let Some(flags) = number(FLAGS) {
-        key(16, 5, out);
+        write_tag(16, 5, out);
         out.raw(&(flags as u32).to_le_bytes());
     }
 }
 
 /// Writes a length-prefixed `KeyValue`.
-fn join_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
+fn write_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
     if kind == OTHER {
-        return out.bytes(&unhex(text));
+        return out.bytes(&decode_hex(text));
     }
     // One tag byte and a varint of at most ten bytes.
     let mut value = [0; 11];
@@ -325,15 +329,15 @@ fn join_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
         INT | BOOL => {
             let number = text.parse::<i64>().unwrap_or(0) as u64;
             value[0] = if kind == INT { 3 << 3 } else { 2 << 3 };
-            let mut rest = number;
-            let mut at = 1;
-            while rest >= 0x80 {
-                value[at] = rest as u8 | 0x80;
-                rest >>= 7;
-                at += 1;
+            let mut remaining = number;
+            let mut index = 1;
+            while remaining >= 0x80 {
+                value[index] = remaining as u8 | 0x80;
+                remaining >>= 7;
+                index += 1;
             }
-            value[at] = rest as u8;
-            &value[..=at]
+            value[index] = remaining as u8;
+            &value[..=index]
         }
         FLOAT => {
             value[0] = 4 << 3 | 1;
@@ -347,19 +351,19 @@ fn join_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
     let key_len = if name.is_empty() { 0 } else { 1 + Writer::bytes_len(name.len()) };
     out.u64((key_len + 1 + Writer::bytes_len(value_len)) as u64);
     if !name.is_empty() {
-        length_delimited(1, name.as_bytes(), out);
+        write_length_delimited(1, name.as_bytes(), out);
     }
-    key(2, 2, out);
+    write_tag(2, 2, out);
     if kind == TEXT {
         out.u64(value_len as u64);
-        length_delimited(1, text.as_bytes(), out);
+        write_length_delimited(1, text.as_bytes(), out);
     } else {
         out.bytes(value);
     }
 }
 
 /// Decodes a hex string without validating it.
-pub(super) fn unhex(text: &str) -> Vec<u8> {
+pub(super) fn decode_hex(text: &str) -> Vec<u8> {
     let digit = |byte: u8| (byte & 0xf) + if byte > b'9' { 9 } else { 0 };
     text.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }

@@ -6,104 +6,109 @@ use std::ops::Range;
 use foldhash::fast::RandomState;
 use tricord_model::SpanRecord;
 use tricord_model::codec::Writer;
-use tricord_model::protobuf::Fields;
+use tricord_model::protobuf::ProtoFields;
 
-use super::filter::Builder;
-use super::message::{self, Name, Parts, Text, column};
+use super::filter::BloomFilterBuilder;
+use super::message::{self, ColumnName, DecomposedSpan, FieldText, column};
 use crate::columns::frame_builder::FrameBuilder;
 use crate::columns::metadata;
 
 /// The OTLP status code for errors.
-const FAILED: u64 = 2;
+const STATUS_CODE_ERROR: u64 = 2;
 /// Preallocation estimate. Most spans have fewer column values.
-const TEXTS: usize = 16;
+const TYPICAL_VALUES_PER_SPAN: usize = 16;
 
 /// The decomposed spans of a block, in input order.
 #[derive(Default)]
-pub(super) struct Messages<'a> {
-    all: Vec<Message<'a>>,
-    names: Names<'a>,
+pub(super) struct SpanColumns<'a> {
+    rows: Vec<SpanRow<'a>>,
+    names: NameInterner<'a>,
     /// The column values of all rows, each with the ID of its column name.
-    texts: Vec<(u32, Text<'a>)>,
-    made: String,
+    values: Vec<(u32, FieldText<'a>)>,
+    scratch: String,
 }
 
-struct Message<'a> {
-    texts: Range<usize>,
+struct SpanRow<'a> {
+    values: Range<usize>,
     parent: &'a [u8],
     /// The fields that are not in columns, or the entire message if it is stored verbatim.
-    rest: &'a [u8],
-    is_whole: bool,
-    has_failed: bool,
+    remainder: &'a [u8],
+    is_verbatim: bool,
+    is_error: bool,
 }
 
-impl<'a> Messages<'a> {
-    pub(super) fn of(spans: &[&'a SpanRecord]) -> Self {
-        let mut messages = Self {
-            all: Vec::with_capacity(spans.len()),
-            texts: Vec::with_capacity(spans.len() * TEXTS),
+impl<'a> SpanColumns<'a> {
+    pub(super) fn from_spans(spans: &[&'a SpanRecord]) -> Self {
+        let mut columns = Self {
+            rows: Vec::with_capacity(spans.len()),
+            values: Vec::with_capacity(spans.len() * TYPICAL_VALUES_PER_SPAN),
             ..Self::default()
         };
-        let mut parts = Parts::default();
-        spans.iter().for_each(|span| messages.push(span, &mut parts));
-        messages
+        let mut parts = DecomposedSpan::default();
+        spans.iter().for_each(|span| columns.push(span, &mut parts));
+        columns
     }
 
-    fn push(&mut self, span: &'a SpanRecord, parts: &mut Parts<'a>) {
-        message::split(span, parts, &mut self.made);
-        let is_plain = parts.parent.is_empty() || parts.parent.len() == 8;
+    fn push(&mut self, span: &'a SpanRecord, parts: &mut DecomposedSpan<'a>) {
+        message::decompose(span, parts, &mut self.scratch);
+        let has_valid_parent = parts.parent.is_empty() || parts.parent.len() == 8;
         // Readers treat a row with a remainder but no column values as verbatim, so it must be stored that
         // way.
-        let is_whole = !parts.is_exact || !is_plain || (parts.pairs.is_empty() && !parts.rest.is_empty());
-        let start = self.texts.len();
-        let mut has_failed = false;
-        if is_whole {
-            let says_so = |status| Fields(status).any(|(field, code)| field == 3 && code.number() == FAILED);
-            has_failed = Fields(&span.span).any(|(field, status)| field == 15 && says_so(status.bytes()));
+        let is_verbatim = !parts.round_trips
+            || !has_valid_parent
+            || (parts.pairs.is_empty() && !parts.remainder.is_empty());
+        let start = self.values.len();
+        let mut is_error = false;
+        if is_verbatim {
+            let has_error_code = |status| {
+                ProtoFields(status).any(|(field, code)| field == 3 && code.number() == STATUS_CODE_ERROR)
+            };
+            is_error =
+                ProtoFields(&span.span).any(|(field, status)| field == 15 && has_error_code(status.bytes()));
         } else {
             for (name, text) in parts.pairs.drain(..) {
-                has_failed |= name.0 == column::CODE.as_bytes()[0] && text.shown(&self.made) == "2";
-                self.texts.push((self.names.number(name), text));
+                is_error |= name.0 == column::CODE.as_bytes()[0] && text.as_str(&self.scratch) == "2";
+                self.values.push((self.names.intern(name), text));
             }
         }
-        self.all.push(Message {
-            texts: start..self.texts.len(),
+        self.rows.push(SpanRow {
+            values: start..self.values.len(),
             parent: parts.parent,
-            rest: if is_whole { &span.span } else { parts.rest },
-            is_whole,
-            has_failed,
+            remainder: if is_verbatim { &span.span } else { parts.remainder },
+            is_verbatim,
+            is_error,
         });
     }
 
     /// Returns a span's parent ID, which is empty for a root span.
-    pub(super) fn parent(&self, of: u32) -> &'a [u8] {
-        self.all[of as usize].parent
+    pub(super) fn parent(&self, index: u32) -> &'a [u8] {
+        self.rows[index as usize].parent
     }
 
     /// Returns the indexes of the spans with error status.
-    pub(super) fn failed(&self) -> Vec<u32> {
-        (0..).zip(&self.all).filter(|(_, message)| message.has_failed).map(|(at, _)| at).collect()
+    pub(super) fn error_indexes(&self) -> Vec<u32> {
+        (0..).zip(&self.rows).filter(|(_, row)| row.is_error).map(|(index, _)| index).collect()
     }
 
     /// Appends the remainders and columns to `out` in the given row order, and adds the attributes to
     /// `filter`.
-    pub(super) fn write(&self, order: &[u32], filter: &mut Builder, out: &mut Vec<u8>) {
-        let rows = || order.iter().map(|at| &self.all[*at as usize]);
-        if rows().any(|message| message.is_whole) {
-            filter.give_up();
+    pub(super) fn write(&self, order: &[u32], filter: &mut BloomFilterBuilder, out: &mut Vec<u8>) {
+        let rows = || order.iter().map(|index| &self.rows[*index as usize]);
+        if rows().any(|row| row.is_verbatim) {
+            filter.disable();
         }
         let (mut content, mut lens) = (FrameBuilder::default(), Vec::with_capacity(order.len()));
-        rows().for_each(|message| Writer::new(&mut lens).u64(message.rest.len() as u64));
+        rows().for_each(|row| Writer::new(&mut lens).u64(row.remainder.len() as u64));
         content.writer().bytes(&lens);
-        rows().for_each(|message| content.bytes.extend_from_slice(message.rest));
+        rows().for_each(|row| content.bytes.extend_from_slice(row.remainder));
         content.write(out);
-        let texts: Vec<(u32, &str)> =
-            self.texts.iter().map(|(name, text)| (*name, text.shown(&self.made))).collect();
-        let rows: Vec<&[(u32, &str)]> = rows().map(|message| &texts[message.texts.clone()]).collect();
+        let values: Vec<(u32, &str)> =
+            self.values.iter().map(|(name, text)| (*name, text.as_str(&self.scratch))).collect();
+        let rows: Vec<&[(u32, &str)]> = rows().map(|row| &values[row.values.clone()]).collect();
         let names: Vec<String> =
-            self.names.all.iter().map(|(kind, key)| format!("{}{key}", char::from(*kind))).collect();
-        metadata::write(&names, &rows, out, &mut |name, texts| match self.names.all[name] {
-            (column::TEXT, key) => filter.add_texts(key, texts),
+            self.names.names.iter().map(|(kind, key)| format!("{}{key}", char::from(*kind))).collect();
+        metadata::write(&names, &rows, out, &mut |name, column_values| match self.names.names[name] {
+            (column::TEXT, key) => filter.add_strings(key, column_values),
             (column::OTHER, key) => filter.add(key, None),
             _ => {}
         });
@@ -112,30 +117,30 @@ impl<'a> Messages<'a> {
 
 /// Assigns IDs to column names.
 #[derive(Default)]
-struct Names<'a> {
-    all: Vec<Name<'a>>,
-    numbers: HashMap<Name<'a>, u32, RandomState>,
+struct NameInterner<'a> {
+    names: Vec<ColumnName<'a>>,
+    ids: HashMap<ColumnName<'a>, u32, RandomState>,
     /// For each name, the name that last followed it. Spans mostly repeat the same order, so this avoids a
     /// hash lookup.
-    next: Vec<u32>,
+    successors: Vec<u32>,
     last: usize,
 }
 
-impl<'a> Names<'a> {
-    fn number(&mut self, name: Name<'a>) -> u32 {
-        let next = self.next.get(self.last).copied().unwrap_or(0);
-        let number = if self.all.get(next as usize) == Some(&name) {
-            next
+impl<'a> NameInterner<'a> {
+    fn intern(&mut self, name: ColumnName<'a>) -> u32 {
+        let predicted = self.successors.get(self.last).copied().unwrap_or(0);
+        let id = if self.names.get(predicted as usize) == Some(&name) {
+            predicted
         } else {
-            let number = *self.numbers.entry(name).or_insert_with(|| {
-                self.all.push(name);
-                self.next.push(0);
-                self.all.len() as u32 - 1
+            let id = *self.ids.entry(name).or_insert_with(|| {
+                self.names.push(name);
+                self.successors.push(0);
+                self.names.len() as u32 - 1
             });
-            self.next[self.last] = number;
-            number
+            self.successors[self.last] = id;
+            id
         };
-        self.last = number as usize;
-        number
+        self.last = id as usize;
+        id
     }
 }

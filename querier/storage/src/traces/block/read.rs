@@ -5,79 +5,79 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use tricord_model::codec::Reader;
-use tricord_model::logs::frame::{self, Frame};
+use tricord_model::logs::frame::{self, EncodedFrame};
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::spans::{Bounds, bounds};
-use super::message::{self, Fixed};
-use super::write::{LOST, ROOT};
-use super::{BOUNDS_BYTES, Cut, SAMPLED, VERSION};
+use super::super::spans::{StartTimeBounds, bounds};
+use super::message::{self, FixedFields};
+use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use super::{BOUNDS_BYTES, BoundaryFlags, SAMPLED_VERSION, VERSION};
 use crate::Error;
-use crate::block::integers::unfold;
-use crate::columns::byte_planes::Planes;
-use crate::columns::metadata::{Metadata, Texts, Values};
+use crate::block::integers::zigzag_decode;
+use crate::columns::byte_planes::BytePlanes;
+use crate::columns::metadata::{DictionaryColumn, MetadataBuffer, MetadataReader};
 
 /// An open span block. Columns are decompressed on first use.
 pub struct SpanBlock<'a> {
-    cut: Cut,
+    boundary: BoundaryFlags,
     /// The ID and row range of each trace.
     traces: Vec<(TraceId, Range<usize>)>,
     /// The sampling weight of each trace. Empty if all weights are 1.
-    counts: Vec<u32>,
-    heads: Vec<SpanHead>,
+    weights: Vec<u32>,
+    headers: Vec<SpanHeader>,
     contexts: Vec<SpanContext>,
     /// The earliest and latest start time, in nanoseconds.
-    starts: (u64, u64),
-    rest: Rests<'a>,
-    texts: Metadata<'a>,
+    start_range: (u64, u64),
+    remainders: LazyRemainders<'a>,
+    columns: MetadataReader<'a>,
 }
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
-struct Rests<'a> {
-    frame: Frame<'a>,
+struct LazyRemainders<'a> {
+    frame: EncodedFrame<'a>,
     rows: usize,
-    open: OnceCell<Rest>,
+    decoded: OnceCell<Remainders>,
 }
 
 /// The concatenated remainders of all rows, and the end offset of each.
-struct Rest {
+struct Remainders {
     bytes: Vec<u8>,
     ends: Vec<u32>,
 }
 
-impl Rests<'_> {
-    fn of(&self, row: usize) -> Result<&[u8], Error> {
-        let rest = match self.open.get() {
-            Some(rest) => rest,
+impl LazyRemainders<'_> {
+    fn get(&self, row: usize) -> Result<&[u8], Error> {
+        let remainders = match self.decoded.get() {
+            Some(remainders) => remainders,
             None => {
-                let read = self.read()?;
-                self.open.get_or_init(|| read)
+                let decoded = self.decode()?;
+                self.decoded.get_or_init(|| decoded)
             }
         };
-        let start = row.checked_sub(1).map_or(0, |before| rest.ends[before]);
-        Ok(&rest.bytes[start as usize..rest.ends[row] as usize])
+        let start = row.checked_sub(1).map_or(0, |previous| remainders.ends[previous]);
+        Ok(&remainders.bytes[start as usize..remainders.ends[row] as usize])
     }
 
-    fn read(&self) -> Result<Rest, Error> {
-        let content = self.frame.inflate()?;
+    fn decode(&self) -> Result<Remainders, Error> {
+        let content = self.frame.decompress()?;
         let input = &mut Reader::new(&content);
         let (mut lens, bytes) = (Reader::new(input.bytes()?), input.rest().to_vec());
         let (mut end, mut ends) = (0u32, Vec::with_capacity(self.rows));
         while !lens.is_empty() {
-            end = end.checked_add(lens.u32()?).ok_or_else(corrupt)?;
+            end = end.checked_add(lens.u32()?).ok_or_else(malformed_block)?;
             ends.push(end);
         }
         if ends.len() == self.rows && end as usize == bytes.len() {
-            Ok(Rest { bytes, ends })
+            Ok(Remainders { bytes, ends })
         } else {
-            Err(corrupt())
+            Err(malformed_block())
         }
     }
 }
 
 /// The IDs, times and context of a span in a block.
 #[derive(Clone, Copy, Debug)]
-pub struct SpanHead {
+pub struct SpanHeader {
     /// The span ID.
     pub id: [u8; 8],
     /// The parent span ID as the client sent it.
@@ -103,52 +103,67 @@ pub struct SpanContext {
     pub scope_schema_url: String,
 }
 
-fn corrupt() -> Error {
-    Error::corrupt("a block of spans is malformed")
+fn malformed_block() -> Error {
+    Error::corrupt("malformed span block")
 }
 
 /// The fields that precede the frames of a block.
-struct Opened<'a> {
-    cut: Cut,
-    counts: &'a [u8],
+struct BlockPreamble<'a> {
+    boundary: BoundaryFlags,
+    weights: &'a [u8],
 }
 
 /// Returns the preamble and a reader positioned at the first frame.
-fn opened(block: &[u8]) -> Result<(Opened<'_>, Reader<'_>), Error> {
-    let mut input = Reader::new(block.get(BOUNDS_BYTES..).ok_or_else(corrupt)?);
+fn read_preamble(block: &[u8]) -> Result<(BlockPreamble<'_>, Reader<'_>), Error> {
+    let mut input = Reader::new(block.get(BOUNDS_BYTES..).ok_or_else(malformed_block)?);
     let version = input.u8()?;
-    if ![VERSION, SAMPLED].contains(&version) {
-        return Err(Error::corrupt("a block of spans has an unknown version: it may be of a newer build"));
+    if ![VERSION, SAMPLED_VERSION].contains(&version) {
+        return Err(Error::corrupt(
+            "span block has an unknown version; it may have been written by a newer release",
+        ));
     }
     input.raw(8)?;
-    let cut = input.u8()?;
-    let cut = Cut { before: cut & 1 == 1, behind: cut & 2 == 2 };
+    let flags = input.u8()?;
+    let boundary = BoundaryFlags { continues_previous: flags & 1 == 1, continues_in_next: flags & 2 == 2 };
     // Skip the inline Bloom filter. Only older versions wrote one, in an incompatible format. It now has its
     // own key.
     input.bytes()?;
-    let counts = if version == SAMPLED { input.bytes()? } else { &[] };
-    Ok((Opened { cut, counts }, input))
+    let weights = if version == SAMPLED_VERSION { input.bytes()? } else { &[] };
+    Ok((BlockPreamble { boundary, weights }, input))
 }
 
 impl<'a> SpanBlock<'a> {
     /// Opens a block that [`encode`](super::encode) wrote.
     pub(crate) fn read(block: &'a [u8]) -> Result<Self, Error> {
-        let (Opened { cut, counts, .. }, mut input) = opened(block)?;
+        let (BlockPreamble { boundary, weights, .. }, mut input) = read_preamble(block)?;
         let input = &mut input;
-        let (heads, ids, contexts) = (frame::read(input)?, frame::read(input)?, frame::read(input)?);
+        let (headers, ids, contexts) = (frame::read(input)?, frame::read(input)?, frame::read(input)?);
         let contexts = read_contexts(&contexts)?;
-        let (traces, heads) = read_heads(&heads, &ids, contexts.len())?;
-        let (mut each, mut counts) = (Reader::new(counts), Vec::new());
-        while !each.is_empty() {
-            counts.push(each.u32()?);
+        let (traces, headers) = read_headers(&headers, &ids, contexts.len())?;
+        let (mut weight_input, mut weights) = (Reader::new(weights), Vec::new());
+        while !weight_input.is_empty() {
+            weights.push(weight_input.u32()?);
         }
-        if !counts.is_empty() && counts.len() != traces.len() {
-            return Err(corrupt());
+        if !weights.is_empty() && weights.len() != traces.len() {
+            return Err(malformed_block());
         }
-        let rest = Rests { frame: Frame::take(input)?, rows: heads.len(), open: OnceCell::new() };
-        let texts = Metadata::open(input, heads.len())?;
-        let Bounds { min_ns, max_ns } = bounds(block)?;
-        Ok(Self { cut, traces, counts, heads, contexts, starts: (min_ns, max_ns), rest, texts })
+        let remainders = LazyRemainders {
+            frame: EncodedFrame::read_verified(input)?,
+            rows: headers.len(),
+            decoded: OnceCell::new(),
+        };
+        let columns = MetadataReader::open(input, headers.len())?;
+        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
+        Ok(Self {
+            boundary,
+            traces,
+            weights,
+            headers,
+            contexts,
+            start_range: (min_ns, max_ns),
+            remainders,
+            columns,
+        })
     }
 
     /// Appends the spans in `rows` to `out`. Reading ranges in ascending order is much cheaper than seeking
@@ -156,42 +171,42 @@ impl<'a> SpanBlock<'a> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn spans(&mut self, rows: Range<usize>, to: &mut Vec<SpanRecord>) -> Result<(), Error> {
-        self.texts.enter(rows.clone());
-        let (names, mut values) = (self.texts.names(|_| true), Values::default());
-        let first = self.traces.partition_point(|(_, of)| of.end <= rows.start);
+    pub fn decode_spans(&mut self, rows: Range<usize>, out: &mut Vec<SpanRecord>) -> Result<(), Error> {
+        self.columns.seek(rows.clone());
+        let (names, mut values) = (self.columns.select_names(|_| true), MetadataBuffer::default());
+        let first = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
         let mut traces = self.traces[first..].iter().peekable();
         for row in rows {
-            while traces.peek().is_some_and(|(_, of)| of.end <= row) {
+            while traces.peek().is_some_and(|(_, trace_rows)| trace_rows.end <= row) {
                 traces.next();
             }
-            let Some((trace_id, _)) = traces.peek() else { return Err(corrupt()) };
-            let rest = self.rest.of(row)?;
-            let head = self.heads[row];
-            self.texts.load(row, &names, &mut values)?;
-            let pairs = self.texts.pairs(&values)?;
+            let Some((trace_id, _)) = traces.peek() else { return Err(malformed_block()) };
+            let remainder = self.remainders.get(row)?;
+            let header = self.headers[row];
+            self.columns.load(row, &names, &mut values)?;
+            let pairs = self.columns.pairs(&values)?;
             let mut span = Vec::new();
-            if pairs.is_empty() && !rest.is_empty() {
-                span.extend_from_slice(rest);
+            if pairs.is_empty() && !remainder.is_empty() {
+                span.extend_from_slice(remainder);
             } else {
-                let parent = head.parent.as_ref().map_or(&[][..], |parent| parent);
-                let fixed = Fixed {
+                let parent = header.parent.as_ref().map_or(&[][..], |parent| parent);
+                let fixed = FixedFields {
                     trace_id: &trace_id.0,
-                    span_id: &head.id,
+                    span_id: &header.id,
                     parent,
-                    start_ns: head.start_ns,
-                    end_ns: head.end_ns,
-                    rest,
+                    start_ns: header.start_ns,
+                    end_ns: header.end_ns,
+                    remainder,
                 };
                 let named = pairs.iter().map(|(name, text)| ((name.as_bytes()[0], &name[1..]), *text));
-                message::join(&fixed, named, &mut span);
+                message::reassemble(&fixed, named, &mut span);
             }
-            let context = &self.contexts[head.context as usize];
-            to.push(SpanRecord {
+            let context = &self.contexts[header.context as usize];
+            out.push(SpanRecord {
                 trace_id: *trace_id,
-                span_id: head.id,
-                start_ns: head.start_ns,
-                end_ns: head.end_ns,
+                span_id: header.id,
+                start_ns: header.start_ns,
+                end_ns: header.end_ns,
                 resource: context.resource.clone(),
                 resource_schema_url: context.resource_schema_url.clone(),
                 scope: context.scope.clone(),
@@ -205,7 +220,7 @@ impl<'a> SpanBlock<'a> {
     /// Returns the number of spans.
     #[must_use]
     pub fn rows(&self) -> usize {
-        self.heads.len()
+        self.headers.len()
     }
 
     /// Returns the ID and row range of each trace.
@@ -217,25 +232,25 @@ impl<'a> SpanBlock<'a> {
     /// Returns the sampling weight of each trace: the number of traces that it represents, including itself.
     /// Returns `None` if all weights are 1.
     #[must_use]
-    pub fn counts(&self) -> Option<&[u32]> {
-        (!self.counts.is_empty()).then_some(&self.counts)
+    pub fn weights(&self) -> Option<&[u32]> {
+        (!self.weights.is_empty()).then_some(&self.weights)
     }
 
-    pub(super) fn cut(&self) -> Cut {
-        self.cut
+    pub(super) fn boundary(&self) -> BoundaryFlags {
+        self.boundary
     }
 
     /// Returns the first and the last trace, each only if it may extend into the adjacent block.
-    pub(crate) fn cut_traces(&self) -> [Option<TraceId>; 2] {
+    pub(crate) fn boundary_traces(&self) -> [Option<TraceId>; 2] {
         let ends = [self.traces.first(), self.traces.last()];
-        let is_cut = [self.cut.before, self.cut.behind];
-        [0, 1].map(|end| ends[end].filter(|_| is_cut[end]).map(|(id, _)| *id))
+        let is_split = [self.boundary.continues_previous, self.boundary.continues_in_next];
+        [0, 1].map(|end| ends[end].filter(|_| is_split[end]).map(|(id, _)| *id))
     }
 
     /// Returns the header of each span, in row order.
     #[must_use]
-    pub fn heads(&self) -> &[SpanHead] {
-        &self.heads
+    pub fn headers(&self) -> &[SpanHeader] {
+        &self.headers
     }
 
     /// Returns the distinct resources and scopes of the spans.
@@ -249,8 +264,8 @@ impl<'a> SpanBlock<'a> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the column is corrupt.
-    pub fn column(&mut self, name: &str) -> Result<Option<Texts>, Error> {
-        self.texts.column(name, self.heads.len())
+    pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
+        self.columns.column(name, self.headers.len())
     }
 
     /// Returns the encoded fields of a span that are not in its header or columns: events, links and dropped
@@ -258,44 +273,44 @@ impl<'a> SpanBlock<'a> {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn rest(&self, row: usize) -> Result<&[u8], Error> {
-        self.rest.of(row)
+    pub fn remainder(&self, row: usize) -> Result<&[u8], Error> {
+        self.remainders.get(row)
     }
 
     /// Returns the earliest and latest span start time, in nanoseconds.
     #[must_use]
-    pub fn starts(&self) -> (u64, u64) {
-        self.starts
+    pub fn start_range(&self) -> (u64, u64) {
+        self.start_range
     }
 
     /// Returns the names of the columns that have a value in any of `rows`.
     #[must_use]
-    pub fn names(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        self.texts.names_of(rows)
+    pub fn column_names(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
+        self.columns.names_in_rows(rows)
     }
 
     /// Returns the rows whose messages are stored verbatim. These rows have no column values.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn whole(&self) -> Result<Vec<usize>, Error> {
-        let mut whole = Vec::new();
-        if self.texts.may_be_bare() {
-            for row in (0..self.heads.len()).filter(|row| self.texts.is_bare(*row)) {
-                if !self.rest(row)?.is_empty() {
-                    whole.push(row);
+    pub fn verbatim_rows(&self) -> Result<Vec<usize>, Error> {
+        let mut rows = Vec::new();
+        if self.columns.may_have_empty_row() {
+            for row in (0..self.headers.len()).filter(|row| self.columns.is_row_empty(*row)) {
+                if !self.remainder(row)?.is_empty() {
+                    rows.push(row);
                 }
             }
         }
-        Ok(whole)
+        Ok(rows)
     }
 }
 
 /// Decodes only the resources and scopes of a block.
-pub(crate) fn contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
-    let (_, mut input) = opened(block)?;
-    Frame::skip(&mut input)?;
-    Frame::skip(&mut input)?;
+pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
+    let (_, mut input) = read_preamble(block)?;
+    EncodedFrame::skip(&mut input)?;
+    EncodedFrame::skip(&mut input)?;
     read_contexts(&frame::read(&mut input)?)
 }
 
@@ -312,48 +327,55 @@ fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
     Ok(contexts)
 }
 
-type Heads = (Vec<(TraceId, Range<usize>)>, Vec<SpanHead>);
+type TracesAndHeaders = (Vec<(TraceId, Range<usize>)>, Vec<SpanHeader>);
 
-fn read_heads(content: &[u8], ids: &[u8], contexts: usize) -> Result<Heads, Error> {
+fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<TracesAndHeaders, Error> {
     let (input, ids) = (&mut Reader::new(content), &mut Reader::new(ids));
     let (mut traces, mut rows) = (Vec::new(), 0usize);
     for _ in 0..input.count(1)? {
         let first = rows;
-        rows = rows.checked_add(input.u32()? as usize).ok_or_else(corrupt)?;
-        let id = ids.raw(16)?.try_into().map_err(|_| corrupt())?;
+        rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
+        let id = ids.raw(16)?.try_into().map_err(|_| malformed_block())?;
         traces.push((TraceId(id), first..rows));
     }
-    let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(corrupt)?;
+    let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
     let min = input.u64()? / unit;
     let mut column = || -> Result<Vec<u64>, Error> {
         let (width, mut end) = (input.u8()?, 0);
-        let planes = Planes::take(&mut end, input.rest(), rows, width)?;
-        Ok(planes.all(input.raw(end)?))
+        let planes = BytePlanes::locate(&mut end, input.rest(), rows, width)?;
+        Ok(planes.to_vec(input.raw(end)?))
     };
-    let (parents, starts, durations, places) = (column()?, column()?, column()?, column()?);
-    if !input.is_empty() || places.iter().any(|place| *place >= contexts as u64) {
-        return Err(corrupt());
+    let (parents, starts, durations, context_indexes) = (column()?, column()?, column()?, column()?);
+    if !input.is_empty() || context_indexes.iter().any(|index| *index >= context_count as u64) {
+        return Err(malformed_block());
     }
-    let mut heads: Vec<SpanHead> = Vec::with_capacity(rows);
+    let mut headers: Vec<SpanHeader> = Vec::with_capacity(rows);
     // Times stay in multiples of `unit` until all rows are decoded, because a start is relative to its
     // parent's start.
     for row in 0..rows {
-        let id = ids.raw(8)?.try_into().map_err(|_| corrupt())?;
-        let above = match parents[row] {
-            ROOT | LOST => None,
-            above => Some(row.checked_sub(above as usize - 1).filter(|at| *at < row).ok_or_else(corrupt)?),
+        let id = ids.raw(8)?.try_into().map_err(|_| malformed_block())?;
+        let parent_row = match parents[row] {
+            PARENT_NONE | PARENT_NOT_IN_BLOCK => None,
+            distance => Some(
+                row.checked_sub(distance as usize - 1)
+                    .filter(|parent_row| *parent_row < row)
+                    .ok_or_else(malformed_block)?,
+            ),
         };
-        let from = above.map_or(min, |above| heads[above].start_ns);
-        let start_ns = from.wrapping_add(unfold(starts[row]) as u64);
-        let end_ns = start_ns.wrapping_add(unfold(durations[row]) as u64);
-        let parent = above.map(|above| heads[above].id);
-        heads.push(SpanHead { id, parent, start_ns, end_ns, context: places[row] as u32 });
+        let base = parent_row.map_or(min, |parent_row| headers[parent_row].start_ns);
+        let start_ns = base.wrapping_add(zigzag_decode(starts[row]) as u64);
+        let end_ns = start_ns.wrapping_add(zigzag_decode(durations[row]) as u64);
+        let parent = parent_row.map(|parent_row| headers[parent_row].id);
+        headers.push(SpanHeader { id, parent, start_ns, end_ns, context: context_indexes[row] as u32 });
     }
-    for (head, _) in heads.iter_mut().zip(&parents).filter(|(_, above)| **above == LOST) {
-        head.parent = Some(ids.raw(8)?.try_into().map_err(|_| corrupt())?);
+    for (header, _) in
+        headers.iter_mut().zip(&parents).filter(|(_, parent_code)| **parent_code == PARENT_NOT_IN_BLOCK)
+    {
+        header.parent = Some(ids.raw(8)?.try_into().map_err(|_| malformed_block())?);
     }
-    for head in &mut heads {
-        (head.start_ns, head.end_ns) = (head.start_ns.wrapping_mul(unit), head.end_ns.wrapping_mul(unit));
+    for header in &mut headers {
+        (header.start_ns, header.end_ns) =
+            (header.start_ns.wrapping_mul(unit), header.end_ns.wrapping_mul(unit));
     }
-    if ids.is_empty() { Ok((traces, heads)) } else { Err(corrupt()) }
+    if ids.is_empty() { Ok((traces, headers)) } else { Err(malformed_block()) }
 }

@@ -5,20 +5,20 @@ use proptest::prelude::*;
 use tricord_model::codec::Writer;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::{Cut, SpanBlock, encode};
+use super::{BoundaryFlags, SpanBlock, encode};
 
 /// Encodes length-delimited protobuf fields in the given order.
 fn message(fields: &[(u64, &[u8])]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, bytes) in fields {
-        let to = &mut Writer::new(&mut out);
-        to.u64(number << 3 | 2);
-        to.bytes(bytes);
+        let writer = &mut Writer::new(&mut out);
+        writer.u64(number << 3 | 2);
+        writer.bytes(bytes);
     }
     out
 }
 
-fn text(key: &str, value: &str) -> Vec<u8> {
+fn string_attribute(key: &str, value: &str) -> Vec<u8> {
     message(&[(1, key.as_bytes()), (2, &message(&[(1, value.as_bytes())]))])
 }
 
@@ -33,7 +33,7 @@ fn record(
     parent: Option<u8>,
     start_ns: u64,
     attributes: &[Vec<u8>],
-    more: &[u8],
+    trailing_fields: &[u8],
 ) -> SpanRecord {
     let (trace_id, span_id, end_ns) = ([trace; 16], [id; 8], start_ns + 1_000 * u64::from(id));
     let parent = parent.map(|parent| [parent; 8]);
@@ -47,13 +47,13 @@ fn record(
         span.extend(time.to_le_bytes());
     }
     attributes.iter().for_each(|attribute| span.extend(message(&[(9, attribute)])));
-    span.extend(more);
+    span.extend(trailing_fields);
     SpanRecord {
         trace_id: TraceId(trace_id),
         span_id,
         start_ns,
         end_ns,
-        resource: Bytes::from(message(&[(1, &text("service.name", "shop"))])),
+        resource: Bytes::from(message(&[(1, &string_attribute("service.name", "shop"))])),
         resource_schema_url: "https://example.com/1".to_owned(),
         scope: Bytes::from(vec![trace % 2; 3]),
         scope_schema_url: String::new(),
@@ -62,18 +62,18 @@ fn record(
 }
 
 /// Encodes and decodes a block, and checks that decoding trace by trace gives the same result.
-fn read_again(spans: &[SpanRecord]) -> Vec<SpanRecord> {
-    let block = encode(spans, Cut::default()).unwrap().block;
-    let mut opened = SpanBlock::read(&block).unwrap();
+fn round_trip(spans: &[SpanRecord]) -> Vec<SpanRecord> {
+    let block = encode(spans, BoundaryFlags::default()).unwrap().block;
+    let mut span_block = SpanBlock::read(&block).unwrap();
     let mut all = Vec::new();
-    opened.spans(0..opened.rows(), &mut all).unwrap();
-    let mut parts = Vec::new();
-    for at in 0..opened.traces().len() {
-        let mut opened = SpanBlock::read(&block).unwrap();
-        let rows = opened.traces()[at].1.clone();
-        opened.spans(rows, &mut parts).unwrap();
+    span_block.decode_spans(0..span_block.rows(), &mut all).unwrap();
+    let mut by_trace = Vec::new();
+    for index in 0..span_block.traces().len() {
+        let mut span_block = SpanBlock::read(&block).unwrap();
+        let rows = span_block.traces()[index].1.clone();
+        span_block.decode_spans(rows, &mut by_trace).unwrap();
     }
-    assert_eq!(parts, all);
+    assert_eq!(by_trace, all);
     all
 }
 
@@ -83,10 +83,10 @@ fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
 }
 
 #[test]
-fn spans_come_back_byte_by_byte() {
-    const T: u64 = 1_700_000_000_000_000_000;
+fn spans_round_trip_exactly() {
+    const START_NS: u64 = 1_700_000_000_000_000_000;
     let attributes = [
-        text("http.route", "/a"),
+        string_attribute("http.route", "/a"),
         attribute("code", &[3 << 3, 200, 1]),
         attribute("less", &[3 << 3, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]),
         attribute("is", &[2 << 3, 1]),
@@ -95,32 +95,39 @@ fn spans_come_back_byte_by_byte() {
         attribute("nan", &[&[4 << 3 | 1][..], &f64::NAN.to_le_bytes()].concat()),
         attribute("list", &message(&[(5, &message(&[(1, &message(&[(1, b"x")]))]))])),
         attribute("none", &[]),
-        text("", "no key"),
-        text("http.route", "twice"),
+        string_attribute("", "no key"),
+        string_attribute("http.route", "twice"),
     ];
     let event = message(&[(11, &message(&[(2, b"exception")]))]);
     let status = message(&[(15, &[&message(&[(2, b"broken")])[..], &[3 << 3, 2]].concat())]);
     let flags = [&[0x85, 1][..], &1u32.to_le_bytes()].concat();
-    let odd = [10 << 3, 0x83, 0]; // an overlong varint
+    let overlong_varint = [10 << 3, 0x83, 0]; // an overlong varint
     let spans = vec![
-        record(1, 1, None, T, &attributes, &[]),
-        record(1, 2, Some(1), T + 5_000, &attributes[..3], &[event.clone(), status.clone(), flags].concat()),
-        record(1, 3, Some(2), T + 1_000, &[], &message(&[(15, &[])])),
-        record(1, 4, Some(9), T - 3_000, &attributes[2..], &event),
+        record(1, 1, None, START_NS, &attributes, &[]),
+        record(
+            1,
+            2,
+            Some(1),
+            START_NS + 5_000,
+            &attributes[..3],
+            &[event.clone(), status.clone(), flags].concat(),
+        ),
+        record(1, 3, Some(2), START_NS + 1_000, &[], &message(&[(15, &[])])),
+        record(1, 4, Some(9), START_NS - 3_000, &attributes[2..], &event),
         // Two spans that are each other's parent, and a span that is its own parent.
-        record(2, 5, Some(6), T, &[], &[]),
-        record(2, 6, Some(5), T, &[], &status),
-        record(2, 7, Some(7), T, &attributes[..1], &odd),
+        record(2, 5, Some(6), START_NS, &[], &[]),
+        record(2, 6, Some(5), START_NS, &[], &status),
+        record(2, 7, Some(7), START_NS, &attributes[..1], &overlong_varint),
         // A client span and a server span that share an ID.
-        record(3, 8, None, T + 123, &[], &[]),
-        record(3, 8, Some(8), T + 1, &[], &[]),
+        record(3, 8, None, START_NS + 123, &[], &[]),
+        record(3, 8, Some(8), START_NS + 1, &[], &[]),
         SpanRecord { span: Bytes::from_static(b"\xff"), ..record(4, 9, None, 0, &[], &[]) },
     ];
-    assert_eq!(sorted(read_again(&spans)), sorted(spans));
+    assert_eq!(sorted(round_trip(&spans)), sorted(spans));
 }
 
 #[test]
-fn traces_lie_from_their_roots_down() {
+fn stores_traces_in_depth_first_order() {
     let spans = [
         record(1, 3, Some(1), 30, &[], &[]),
         record(1, 4, Some(2), 25, &[], &[]),
@@ -128,12 +135,12 @@ fn traces_lie_from_their_roots_down() {
         record(1, 1, None, 10, &[], &[]),
         record(1, 5, Some(8), 5, &[], &[]),
     ];
-    let ids: Vec<u8> = read_again(&spans).iter().map(|span| span.span_id[0]).collect();
+    let ids: Vec<u8> = round_trip(&spans).iter().map(|span| span.span_id[0]).collect();
     assert_eq!(ids, [5, 1, 2, 4, 3]);
 }
 
 /// Returns encoded span fields, both canonical and unusual.
-fn fields() -> Vec<Vec<u8>> {
+fn sample_fields() -> Vec<Vec<u8>> {
     let time = |field: u8, time: u64| [&[field << 3 | 1][..], &time.to_le_bytes()].concat();
     let value = |value: &[u8]| message(&[(9, &attribute("a", value))]);
     let (text_value, key) = (message(&[(1, b"v")]), message(&[(1, b"a")]));
@@ -185,67 +192,67 @@ fn fields() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn messages_as_clients_write_them_are_taken_apart() {
-    let fields = fields();
-    let plain = [0, 1, 3, 5, 7, 9, 12, 13, 17, 19, 21, 17, 28, 29, 30, 31, 35, 37];
-    let span: Vec<u8> = plain.iter().flat_map(|at| fields[*at].clone()).collect();
+fn splits_canonical_messages_into_columns() {
+    let fields = sample_fields();
+    let canonical = [0, 1, 3, 5, 7, 9, 12, 13, 17, 19, 21, 17, 28, 29, 30, 31, 35, 37];
+    let span: Vec<u8> = canonical.iter().flat_map(|index| fields[*index].clone()).collect();
     let spans =
         [SpanRecord { start_ns: 5, end_ns: 9, span: span.into(), ..record(1, 2, Some(3), 5, &[], &[]) }];
-    let block = encode(&spans, Cut::default()).unwrap().block;
-    assert!(SpanBlock::read(&block).unwrap().whole().unwrap().is_empty());
-    assert_eq!(read_again(&spans), spans);
+    let block = encode(&spans, BoundaryFlags::default()).unwrap().block;
+    assert!(SpanBlock::read(&block).unwrap().verbatim_rows().unwrap().is_empty());
+    assert_eq!(round_trip(&spans), spans);
 }
 
 proptest! {
     #[test]
-    fn fields_in_any_form_and_order_come_back(
+    fn fields_round_trip_in_any_encoding_and_order(
         messages in proptest::collection::vec(
             (any::<bool>(), proptest::collection::vec(0usize..42, 1..12)), 1..20,
         ),
     ) {
-        let fields = fields();
+        let fields = sample_fields();
         let spans: Vec<SpanRecord> = messages
             .into_iter()
-            .map(|(is_sorted, mut of)| {
+            .map(|(is_sorted, mut indexes)| {
                 if is_sorted {
                     // Resemble a real client: include the required fields and sort.
-                    of.extend([0, 1, 12, 13]);
-                    of.sort_unstable();
-                    of.dedup();
+                    indexes.extend([0, 1, 12, 13]);
+                    indexes.sort_unstable();
+                    indexes.dedup();
                 }
-                let span: Vec<u8> = of.iter().flat_map(|at| fields[*at].clone()).collect();
+                let span: Vec<u8> = indexes.iter().flat_map(|index| fields[*index].clone()).collect();
                 SpanRecord { start_ns: 5, end_ns: 9, span: span.into(), ..record(1, 2, None, 5, &[], &[]) }
             })
             .collect();
-        prop_assert_eq!(sorted(read_again(&spans)), sorted(spans));
+        prop_assert_eq!(sorted(round_trip(&spans)), sorted(spans));
     }
 
     #[test]
-    fn whatever_a_message_is_it_comes_back(
+    fn arbitrary_bytes_round_trip(
         messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..60), 1..20),
-        cut in 0usize..200,
+        max_len in 0usize..200,
     ) {
         let spans: Vec<SpanRecord> = messages
             .into_iter()
             .zip(1..)
-            .map(|(more, id)| {
-                let mut span = record(1 + id / 7, id, Some(id / 2), 1_000 * u64::from(id), std::slice::from_ref(&more), &more);
-                span.span = span.span.slice(..span.span.len().min(cut + 40));
+            .map(|(trailing_fields, id)| {
+                let mut span = record(1 + id / 7, id, Some(id / 2), 1_000 * u64::from(id), std::slice::from_ref(&trailing_fields), &trailing_fields);
+                span.span = span.span.slice(..span.span.len().min(max_len + 40));
                 span
             })
             .collect();
-        prop_assert_eq!(sorted(read_again(&spans)), sorted(spans));
+        prop_assert_eq!(sorted(round_trip(&spans)), sorted(spans));
     }
 
     #[test]
-    fn damage_is_an_error_and_no_panic(at in any::<prop::sample::Index>(), flip in 1u8..) {
+    fn corrupt_block_does_not_panic(index in any::<prop::sample::Index>(), flip in 1u8..) {
         let spans: Vec<SpanRecord> =
-            (1..40).map(|id| record(1 + id / 9, id, Some(id / 2), 77, &[text("a", &id.to_string())], &[])).collect();
-        let mut block = encode(&spans, Cut::default()).unwrap().block;
-        let at = at.index(block.len());
-        block[at] ^= flip;
-        if let Ok(mut opened) = SpanBlock::read(&block) {
-            let _ = opened.spans(0..opened.rows(), &mut Vec::new());
+            (1..40).map(|id| record(1 + id / 9, id, Some(id / 2), 77, &[string_attribute("a", &id.to_string())], &[])).collect();
+        let mut block = encode(&spans, BoundaryFlags::default()).unwrap().block;
+        let index = index.index(block.len());
+        block[index] ^= flip;
+        if let Ok(mut span_block) = SpanBlock::read(&block) {
+            let _ = span_block.decode_spans(0..span_block.rows(), &mut Vec::new());
         }
     }
 }

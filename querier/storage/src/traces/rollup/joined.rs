@@ -5,33 +5,40 @@ use std::collections::HashMap;
 
 use foldhash::quality::RandomState;
 
-use super::{Alike, Group, Rollup};
+use super::{RollupGroup, RollupKey, SpanRollup};
 
-impl Rollup {
+impl SpanRollup {
     /// Sums roll-ups into cells of `cell_s` seconds, with or without span names. If `service` is set, keeps
     /// only that service. No input may have cells longer than `cell_s`.
-    pub(crate) fn joined<'r>(
-        all: impl IntoIterator<Item = &'r Self>,
+    pub(crate) fn merge<'r>(
+        rollups: impl IntoIterator<Item = &'r Self>,
         (cell_s, has_names): (u64, bool),
         service: Option<&str>,
     ) -> Self {
-        let mut places: HashMap<(Alike<'r>, u8), usize, RandomState> = HashMap::default();
-        let mut groups: Vec<Group> = Vec::new();
-        let asked = |group: &&'r Group| service.is_none_or(|service| service == group.of.service);
-        for group in all.into_iter().flat_map(|one| &one.groups).filter(asked) {
-            let name = if has_names { &*group.of.name } else { "" };
-            let of = Alike {
-                service: Cow::Borrowed(&*group.of.service),
+        let mut group_indexes: HashMap<(RollupKey<'r>, u8), usize, RandomState> = HashMap::default();
+        let mut groups: Vec<RollupGroup> = Vec::new();
+        let is_selected =
+            |group: &&'r RollupGroup| service.is_none_or(|service| service == group.key.service);
+        for group in rollups.into_iter().flat_map(|rollup| &rollup.groups).filter(is_selected) {
+            let name = if has_names { &*group.key.name } else { "" };
+            let key = RollupKey {
+                service: Cow::Borrowed(&*group.key.service),
                 name: Cow::Borrowed(name),
-                kind: group.of.kind,
-                status: group.of.status,
-                is_root: group.of.is_root,
+                kind: group.key.kind,
+                status: group.key.status,
+                is_root: group.key.is_root,
             };
-            let place = *places.entry((of, group.power)).or_insert_with_key(|(of, power)| {
-                groups.push(Group { of: of.clone().into_owned(), power: *power, cells: Vec::new() });
-                groups.len() - 1
-            });
-            let cells = &mut groups[place].cells;
+            let index = *group_indexes.entry((key, group.duration_log2)).or_insert_with_key(
+                |(key, duration_log2)| {
+                    groups.push(RollupGroup {
+                        key: key.clone().into_owned(),
+                        duration_log2: *duration_log2,
+                        cells: Vec::new(),
+                    });
+                    groups.len() - 1
+                },
+            );
+            let cells = &mut groups[index].cells;
             for (end_s, spans) in &group.cells {
                 let end_s = end_s.div_ceil(cell_s).saturating_mul(cell_s);
                 match cells.last_mut() {
@@ -40,7 +47,7 @@ impl Rollup {
                 }
             }
         }
-        for Group { cells, .. } in &mut groups {
+        for RollupGroup { cells, .. } in &mut groups {
             if !cells.is_sorted_by(|a, b| a.0 < b.0) {
                 cells.sort_unstable_by_key(|(end_s, _)| *end_s);
                 cells.dedup_by(|later, sum| {

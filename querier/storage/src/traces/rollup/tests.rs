@@ -32,97 +32,107 @@ fn span(service: &str, name: &str, kind: u64, status: u64, start_ns: u64, durati
     }
 }
 
-fn count(spans: &[SpanRecord]) -> Rollup {
-    let mut counter = Counter::default();
+fn build_rollup(spans: &[SpanRecord]) -> SpanRollup {
+    let mut counter = RollupBuilder::default();
     spans.iter().for_each(|span| counter.add(span));
     sorted(counter.rollup().clone())
 }
 
 #[test]
-fn a_span_belongs_to_the_second_at_whose_end_or_before_which_it_began() {
-    let at = |start_ns| count(&[span("a", "b", 2, 1, start_ns, 1)]).groups[0].cells.clone();
+fn cells_and_duration_buckets_include_their_upper_bound() {
+    let cells_at = |start_ns| build_rollup(&[span("a", "b", 2, 1, start_ns, 1)]).groups[0].cells.clone();
     let second = 1_000_000_000;
-    assert_eq!(at(7 * second), [(7, 1)]);
-    assert_eq!(at(7 * second + 1), [(8, 1)]);
-    let of_duration = |nanos| count(&[span("a", "b", 2, 1, 0, nanos)]).groups[0].power;
-    assert_eq!([0, 1, 2, 3, 4, 5, 1024, 1025].map(of_duration), [0, 0, 1, 2, 2, 3, 10, 11]);
-    let rollup = count(&[span("a", "b", 2, 1, 0, 1)]);
-    let of = Alike { service: "a".into(), name: "b".into(), kind: 2, status: 1, is_root: true };
-    assert_eq!(rollup.groups[0].of, of);
+    assert_eq!(cells_at(7 * second), [(7, 1)]);
+    assert_eq!(cells_at(7 * second + 1), [(8, 1)]);
+    let duration_bucket = |nanos| build_rollup(&[span("a", "b", 2, 1, 0, nanos)]).groups[0].duration_log2;
+    assert_eq!([0, 1, 2, 3, 4, 5, 1024, 1025].map(duration_bucket), [0, 0, 1, 2, 2, 3, 10, 11]);
+    let rollup = build_rollup(&[span("a", "b", 2, 1, 0, 1)]);
+    let key = RollupKey { service: "a".into(), name: "b".into(), kind: 2, status: 1, is_root: true };
+    assert_eq!(rollup.groups[0].key, key);
 }
 
 /// Generates spans for eight services with 20 operations each, some of which are rare.
-fn shop(spans: u64) -> Vec<SpanRecord> {
+fn shop_spans(span_count: u64) -> Vec<SpanRecord> {
     let mut random = 1u64;
-    let mut below = |end: u64| {
+    let mut random_below = |end: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (random >> 33) % end
     };
-    let one = |_| {
-        let (service, name) = (below(8), below(20) * below(20) / 20);
-        let status = if below(100) == 0 { 2 } else { 0 };
-        let duration_ns = (1 + below(4)) * (200_000 + below(800_000));
+    let random_span = |_| {
+        let (service, name) = (random_below(8), random_below(20) * random_below(20) / 20);
+        let status = if random_below(100) == 0 { 2 } else { 0 };
+        let duration_ns = (1 + random_below(4)) * (200_000 + random_below(800_000));
         let (service, name) = (format!("service-{service}"), format!("GET /api/{name}"));
-        span(&service, &name, 2, status, below(1_800_000) * 1_000_000, duration_ns)
+        span(&service, &name, 2, status, random_below(1_800_000) * 1_000_000, duration_ns)
     };
-    (0..spans).map(one).collect()
+    (0..span_count).map(random_span).collect()
 }
 
-fn sorted(mut rollup: Rollup) -> Rollup {
-    rollup.groups.sort_by(|a, b| (&a.of, a.power).cmp(&(&b.of, b.power)));
+fn sorted(mut rollup: SpanRollup) -> SpanRollup {
+    rollup.groups.sort_by(|a, b| (&a.key, a.duration_log2).cmp(&(&b.key, b.duration_log2)));
     rollup
 }
 
-fn spans(rollup: &Rollup) -> u64 {
+fn total_spans(rollup: &SpanRollup) -> u64 {
     rollup.groups.iter().flat_map(|group| &group.cells).map(|(_, spans)| spans).sum()
 }
 
 #[test]
-fn levels_are_as_fine_as_their_room_allows() {
+fn levels_use_finest_resolution_within_size_limit() {
     // About 5 and 50 spans per second in one shard for 30 minutes.
-    for (count_of, details) in [
+    for (span_count, resolutions) in [
         (10_000, [Some((1, false)), Some((15, true)), Some((60, false))]),
         (90_000, [Some((1, true)), Some((15, true)), Some((60, false))]),
     ] {
-        let (levels, mut bytes) = (encode_all(&count(&shop(count_of)), count_of, false), 0);
-        for (level, detail) in levels.iter().zip(details) {
+        let (levels, mut bytes) =
+            (encode_levels(&build_rollup(&shop_spans(span_count)), span_count, false), 0);
+        for (level, resolution) in levels.iter().zip(resolutions) {
             let found = level.as_ref().map(|stored| decode(stored, None).unwrap());
-            assert_eq!(found.as_ref().map(|found| (found.cell_s, found.has_names)), detail);
-            assert!(found.is_none_or(|found| spans(&found) == count_of));
+            assert_eq!(found.as_ref().map(|found| (found.cell_s, found.has_names)), resolution);
+            assert!(found.is_none_or(|found| total_spans(&found) == span_count));
             bytes += level.as_ref().map_or(0, |stored| stored.len() as u64);
         }
-        assert!(bytes <= count_of * 3, "{bytes} bytes for {count_of} spans");
+        assert!(bytes <= span_count * 3, "{bytes} bytes for {span_count} spans");
     }
-    assert_eq!(encode_all(&count(&shop(20)), 20, false), [const { None }; 3], "the spans are read as fast");
+    assert_eq!(
+        encode_levels(&build_rollup(&shop_spans(20)), 20, false),
+        [const { None }; 3],
+        "too few spans for a roll-up"
+    );
 }
 
 #[test]
-fn roll_ups_add_up_in_the_least_detail_of_them() {
-    let (all, fine) = (shop(3_000), count(&shop(3_000)[1_000..]));
-    let coarse = Rollup::joined([&count(&all[..1_000])], (60, false), None);
-    let sum = Rollup::joined([&fine, &coarse], (60, false), None);
-    assert_eq!(sorted(sum), sorted(Rollup::joined([&count(&all)], (60, false), None)));
+fn merges_rollups_at_coarsest_resolution() {
+    let (all, fine) = (shop_spans(3_000), build_rollup(&shop_spans(3_000)[1_000..]));
+    let coarse = SpanRollup::merge([&build_rollup(&all[..1_000])], (60, false), None);
+    let sum = SpanRollup::merge([&fine, &coarse], (60, false), None);
+    assert_eq!(sorted(sum), sorted(SpanRollup::merge([&build_rollup(&all)], (60, false), None)));
 }
 
 #[test]
-fn one_service_is_read_alone() {
-    let all = count(&shop(3_000));
+fn reads_single_service() {
+    let all = build_rollup(&shop_spans(3_000));
     let stored = encode(&all);
-    let only = "service-3";
-    let of_service: Vec<Group> =
-        all.groups.iter().filter(|group| group.of.service == only).cloned().collect();
-    assert_eq!(decode(&stored, Some(only)).unwrap().groups, of_service);
+    let service = "service-3";
+    let service_groups: Vec<RollupGroup> =
+        all.groups.iter().filter(|group| group.key.service == service).cloned().collect();
+    assert_eq!(decode(&stored, Some(service)).unwrap().groups, service_groups);
     assert_eq!(decode(&stored, Some("nobody")).unwrap().groups, []);
-    let asked = |unit_ns, names| Detail { unit_ns, names, service: Some(only.to_owned()) };
-    let expected = Rollup::joined([&all], (30, true), Some(only));
-    assert_eq!(all.of(&asked(30 * SECOND_NS, true)).unwrap(), expected);
-    assert!(spans(&expected) > 300);
-    assert_eq!(expected.of(&asked(45 * SECOND_NS, true)), None, "a cell would lie in two");
+    let resolution =
+        |unit_ns, needs_names| RollupResolution { unit_ns, needs_names, service: Some(service.to_owned()) };
+    let expected = SpanRollup::merge([&all], (30, true), Some(service));
+    assert_eq!(all.project(&resolution(30 * NANOS_PER_SECOND, true)).unwrap(), expected);
+    assert!(total_spans(&expected) > 300);
+    assert_eq!(
+        expected.project(&resolution(45 * NANOS_PER_SECOND, true)),
+        None,
+        "30-second cells do not divide a 45-second step"
+    );
 }
 
 proptest! {
     #[test]
-    fn a_roll_up_comes_back_as_it_was(
+    fn rollup_round_trips(
         spans in proptest::collection::vec((0u8..3, "[a-c]{0,2}", 0u64..6, 0u64..3, any::<u32>(), any::<u32>()), 0..60),
     ) {
         let spans: Vec<SpanRecord> = spans
@@ -132,15 +142,15 @@ proptest! {
                 span(&service, &name, kind, status, start_ns, duration.into())
             })
             .collect();
-        let rollup = count(&spans);
+        let rollup = build_rollup(&spans);
         prop_assert_eq!(decode(&encode(&rollup), None).unwrap(), rollup);
     }
 
     #[test]
-    fn damage_is_an_error_and_no_panic(at in any::<prop::sample::Index>(), flip in 1u8..) {
-        let mut stored = encode(&count(&shop(50)));
-        let at = at.index(stored.len());
-        stored[at] ^= flip;
+    fn corrupt_rollup_returns_error(index in any::<prop::sample::Index>(), flip in 1u8..) {
+        let mut stored = encode(&build_rollup(&shop_spans(50)));
+        let index = index.index(stored.len());
+        stored[index] ^= flip;
         prop_assert!(decode(&stored, None).is_err());
     }
 }

@@ -2,121 +2,124 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use super::Pace;
-use super::files::Files;
-use super::plan::{Plan, ShardSources, through};
+use super::ThrottleFn;
+use super::files::RollingSstWriter;
+use super::plan::{CompactionPlan, ShardSources, max_flushed_seq};
 use crate::Error;
 use crate::shard::ManifestEntry;
-use crate::signal::{Records, SIGNALS, Signal};
+use crate::signal::{RecordCounts, SIGNALS, Signal};
 use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::flush::encode_manifest_entry;
-use crate::window::keys::{self, Generation};
+use crate::window::keys::{self, GenerationId};
 
 /// The files of a compaction, complete but not yet ingested.
-pub(super) struct Built<'a> {
-    pub(super) index: Files<'a>,
-    pub(super) data: Files<'a>,
+pub(super) struct CompactionOutput<'a> {
+    pub(super) index: RollingSstWriter<'a>,
+    pub(super) data: RollingSstWriter<'a>,
     /// The new manifest entry for each shard of the plan.
     pub(super) manifest: Vec<ManifestEntry>,
-    pub(super) duplicates: u64,
-    pub(super) deleted: u64,
+    pub(super) duplicate_samples: u64,
+    pub(super) deleted_samples: u64,
 }
 
 /// Writes the output generation of a compaction.
-pub(crate) struct Builder<'a, 'p> {
+pub(crate) struct CompactionWriter<'a, 'p> {
     pub(crate) core: &'a StoreCore,
     /// Whether dense columns may be written.
     pub(crate) writes_dense: &'a AtomicBool,
-    pub(crate) plan: &'a Plan,
+    pub(crate) plan: &'a CompactionPlan,
     /// The generation being written.
-    pub(crate) of: Generation,
-    pub(crate) index: Files<'a>,
-    pub(crate) data: Files<'a>,
+    pub(crate) generation: GenerationId,
+    pub(crate) index: RollingSstWriter<'a>,
+    pub(crate) data: RollingSstWriter<'a>,
     /// A disabled cache, because compaction reads everything only once.
     pub(crate) cache: ReadCache,
     /// Stored bytes read so far.
-    pub(crate) bytes: AtomicU64,
-    pub(crate) pace: Pace<'p>,
+    pub(crate) bytes_read: AtomicU64,
+    pub(crate) throttle_fn: ThrottleFn<'p>,
     /// The number of duplicate samples dropped.
-    pub(crate) duplicates: u64,
+    pub(crate) duplicate_samples: u64,
     /// The number of samples dropped by deletes.
-    pub(crate) deleted: u64,
+    pub(crate) deleted_samples: u64,
     /// The number of spans that sampling dropped in the current shard.
-    pub(crate) left_out_spans: u64,
+    pub(crate) dropped_spans: u64,
 }
 
-impl<'a, 'p> Builder<'a, 'p> {
+impl<'a, 'p> CompactionWriter<'a, 'p> {
     pub(super) fn new(
         core: &'a StoreCore,
         writes_dense: &'a AtomicBool,
-        plan: &'a Plan,
-        of: Generation,
-        pace: Pace<'p>,
+        plan: &'a CompactionPlan,
+        generation: GenerationId,
+        throttle_fn: ThrottleFn<'p>,
     ) -> Result<Self, Error> {
-        let dir = core.staging();
-        std::fs::create_dir_all(&dir).map_err(|error| Error::io("make directory", &dir, &error))?;
-        let stem = dir.join(format!("merge-{}-{}", of.window_ms, of.number));
+        let dir = core.staging_dir();
+        std::fs::create_dir_all(&dir).map_err(|error| Error::io("create directory", &dir, &error))?;
+        let stem = dir.join(format!("merge-{}-{}", generation.window_ms, generation.number));
         Ok(Self {
             core,
             writes_dense,
             plan,
-            of,
-            index: Files::new(&core.rocks, keys::INDEX, stem.clone()),
-            data: Files::new(&core.rocks, keys::DATA, stem),
+            generation,
+            index: RollingSstWriter::new(&core.rocks, keys::INDEX, stem.clone()),
+            data: RollingSstWriter::new(&core.rocks, keys::DATA, stem),
             cache: ReadCache::new(0, 0),
-            bytes: AtomicU64::new(0),
-            pace,
-            duplicates: 0,
-            deleted: 0,
-            left_out_spans: 0,
+            bytes_read: AtomicU64::new(0),
+            throttle_fn,
+            duplicate_samples: 0,
+            deleted_samples: 0,
+            dropped_spans: 0,
         })
     }
 
     /// Writes all data, and then the manifest entries that commit it, which go into a separate file.
-    pub(super) fn build(mut self) -> Result<Built<'a>, Error> {
+    pub(super) fn build(mut self) -> Result<CompactionOutput<'a>, Error> {
         let mut manifest = Vec::new();
-        for part in &self.plan.parts {
-            let mut listed = ManifestEntry {
-                class: self.of.class,
-                number: self.of.number,
-                through: through(&part.sources),
-                deleted: part.deleted(),
-                records: Records::default(),
-                windows: self.plan.windows,
-                is_merged: true,
+        for shard_sources in &self.plan.shards {
+            let mut entry = ManifestEntry {
+                class: self.generation.class,
+                number: self.generation.number,
+                through: max_flushed_seq(&shard_sources.sources),
+                deletes_applied_through: shard_sources.deletes_applied_through(),
+                records: RecordCounts::default(),
+                window_count: self.plan.windows,
+                is_compacted: true,
             };
-            let before: Records = part.sources.iter().map(|(_, listed)| listed.records).sum();
-            for tenant in part.tenants(self.core.source())? {
-                self.index.split()?;
-                self.data.split()?;
+            let source_records: RecordCounts =
+                shard_sources.sources.iter().map(|(_, source)| source.records).sum();
+            for tenant in shard_sources.tenants(self.core.source())? {
+                self.index.roll_if_full()?;
+                self.data.roll_if_full()?;
                 for (signal, stored) in SIGNALS {
-                    match stored.merge(part, &tenant, &mut self)? {
-                        Some(count) => listed.records[signal] += count,
-                        None => listed.records[signal] = before[signal],
+                    match stored.compact(shard_sources, &tenant, &mut self)? {
+                        Some(count) => entry.records[signal] += count,
+                        None => entry.records[signal] = source_records[signal],
                     }
                 }
             }
-            let left_out = std::mem::take(&mut self.left_out_spans);
-            listed.records[Signal::Traces] = listed.records[Signal::Traces].saturating_sub(left_out);
-            manifest.push(listed);
+            let dropped_spans = std::mem::take(&mut self.dropped_spans);
+            entry.records[Signal::Traces] = entry.records[Signal::Traces].saturating_sub(dropped_spans);
+            manifest.push(entry);
         }
-        self.index.close()?;
-        self.data.close()?;
-        for (part, listed) in self.plan.parts.iter().zip(&manifest) {
-            let value = encode_manifest_entry(listed, &self.replaced(part));
-            self.data.put(keys::manifest_entry(self.of, part.handle.id), value)?;
+        self.index.finish_file()?;
+        self.data.finish_file()?;
+        for (shard_sources, entry) in self.plan.shards.iter().zip(&manifest) {
+            let value = encode_manifest_entry(entry, &self.replaced_generations(shard_sources));
+            self.data.put(keys::manifest_entry(self.generation, shard_sources.handle.id), value)?;
         }
-        let Self { index, data, duplicates, deleted, .. } = self;
-        Ok(Built { index, data, manifest, duplicates, deleted })
+        let Self { index, data, duplicate_samples, deleted_samples, .. } = self;
+        Ok(CompactionOutput { index, data, manifest, duplicate_samples, deleted_samples })
     }
 
     /// Returns the highest source generation number for each window.
-    fn replaced(&self, part: &ShardSources) -> Vec<u32> {
+    fn replaced_generations(&self, shard_sources: &ShardSources) -> Vec<u32> {
         let mut replaced = vec![0; usize::from(self.plan.windows)];
-        for (window_ms, listed) in &part.sources {
-            if let Some(highest) = replaced.get_mut(self.plan.place(*window_ms, self.core.config.window_ms)) {
-                *highest = listed.number.max(*highest);
+        for (window_ms, entry) in &shard_sources.sources {
+            if let Some(highest) =
+                replaced.get_mut(self.plan.window_index(*window_ms, self.core.config.window_ms))
+            {
+                *highest = entry.number.max(*highest);
             }
         }
         replaced
@@ -124,8 +127,12 @@ impl<'a, 'p> Builder<'a, 'p> {
 
     /// Reports the bytes written since the last call to `throttle_fn`, which may sleep or cancel the
     /// compaction.
-    pub(crate) fn paced(index: &mut Files<'_>, data: &mut Files<'_>, pace: Pace<'_>) -> Result<(), Error> {
-        let bytes = index.take_put() + data.take_put();
-        if bytes == 0 || pace(bytes) { Ok(()) } else { Err(Error::Cancelled) }
+    pub(crate) fn throttle(
+        index: &mut RollingSstWriter<'_>,
+        data: &mut RollingSstWriter<'_>,
+        throttle_fn: ThrottleFn<'_>,
+    ) -> Result<(), Error> {
+        let bytes = index.take_unreported_bytes() + data.take_unreported_bytes();
+        if bytes == 0 || throttle_fn(bytes) { Ok(()) } else { Err(Error::Cancelled) }
     }
 }

@@ -9,7 +9,7 @@ use tricord_model::ShardId;
 use crate::Error;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
-use crate::window::keys::{self, Generation};
+use crate::window::keys::{self, GenerationId};
 use crate::window::manifest::generations_of;
 
 /// Queue of replaced generations that may still have readers.
@@ -17,14 +17,14 @@ use crate::window::manifest::generations_of;
 pub(crate) struct ObsoleteGenerations {
     /// The guard that new readers receive.
     current: Mutex<Arc<()>>,
-    waiting: Mutex<VecDeque<Batch>>,
+    waiting: Mutex<VecDeque<ObsoleteBatch>>,
 }
 
 /// The generations that one compaction replaced.
-struct Batch {
+struct ObsoleteBatch {
     /// Held by the readers that started before the replacement.
     guard: Arc<()>,
-    parts: Vec<(Generation, Arc<ShardHandle>)>,
+    generations: Vec<(GenerationId, Arc<ShardHandle>)>,
 }
 
 impl ObsoleteGenerations {
@@ -34,22 +34,22 @@ impl ObsoleteGenerations {
     }
 
     /// Queues generations that are no longer in any manifest that a new reader can see.
-    pub(crate) fn push(&self, parts: Vec<(Generation, Arc<ShardHandle>)>) {
+    pub(crate) fn push(&self, generations: Vec<(GenerationId, Arc<ShardHandle>)>) {
         let guard = std::mem::take(&mut *self.current.lock());
-        self.waiting.lock().push_back(Batch { guard, parts });
+        self.waiting.lock().push_back(ObsoleteBatch { guard, generations });
     }
 
     /// Removes the oldest batch if it has no readers. Order matters: a reader can read any batch replaced
     /// after it started.
-    pub(super) fn pop(&self) -> Option<Vec<(Generation, Arc<ShardHandle>)>> {
+    pub(super) fn pop(&self) -> Option<Vec<(GenerationId, Arc<ShardHandle>)>> {
         let mut waiting = self.waiting.lock();
         let is_free = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
-        if is_free { waiting.pop_front().map(|batch| batch.parts) } else { None }
+        if is_free { waiting.pop_front().map(|batch| batch.generations) } else { None }
     }
 }
 
 /// Returns the generations that any shard still lists.
-pub(super) fn used_generations(core: &StoreCore) -> HashSet<Generation> {
+pub(super) fn used_generations(core: &StoreCore) -> HashSet<GenerationId> {
     let mut used = HashSet::new();
     for handle in core.handles() {
         used.extend(generations_of(&handle.state.read().manifest));
@@ -59,24 +59,24 @@ pub(super) fn used_generations(core: &StoreCore) -> HashSet<Generation> {
 
 /// Deletes the shards' data in the given generations, as whole files if a generation is not in `used`.
 /// Manifest entries are deleted first, because startup removes an index that has no manifest entry.
-pub(crate) fn remove_parts(
+pub(crate) fn delete_shard_generations(
     core: &StoreCore,
-    parts: &BTreeMap<Generation, Vec<ShardId>>,
-    used: &HashSet<Generation>,
+    shards_by_generation: &BTreeMap<GenerationId, Vec<ShardId>>,
+    used: &HashSet<GenerationId>,
 ) -> Result<(), Error> {
     let mut batch = core.rocks.batch();
-    for (of, shards) in parts {
-        if !used.contains(of) {
-            let prefix = keys::generation(*of);
-            core.rocks.delete_range(keys::DATA, &prefix, &keys::after(&prefix))?;
-            core.rocks.delete_range(keys::INDEX, &prefix, &keys::after(&prefix))?;
+    for (generation, shards) in shards_by_generation {
+        if !used.contains(generation) {
+            let prefix = keys::generation(*generation);
+            core.rocks.delete_range(keys::DATA, &prefix, &keys::prefix_end(&prefix))?;
+            core.rocks.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
             continue;
         }
         for shard in shards {
-            let prefix = keys::shard(*of, *shard);
-            batch.delete(keys::DATA, &keys::manifest_entry(*of, *shard));
-            batch.delete_range(keys::DATA, &prefix, &keys::after(&prefix));
-            batch.delete_range(keys::INDEX, &prefix, &keys::after(&prefix));
+            let prefix = keys::shard(*generation, *shard);
+            batch.delete(keys::DATA, &keys::manifest_entry(*generation, *shard));
+            batch.delete_range(keys::DATA, &prefix, &keys::prefix_end(&prefix));
+            batch.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix));
         }
     }
     if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }

@@ -9,11 +9,11 @@ use crate::store_core::StoreCore;
 /// Minimum time that a memtable stays open, so that late data is batched into few files.
 const MIN_OPEN_MS: i64 = 5 * 60_000;
 /// Percentage of the memory limit at which the oldest windows are flushed early.
-pub(crate) const HIGH_PERCENT: u64 = 60;
+pub(crate) const HIGH_WATERMARK_PERCENT: u64 = 60;
 /// Percentage of the memory limit at which early flushing stops.
-const LOW_PERCENT: u64 = 40;
+const LOW_WATERMARK_PERCENT: u64 = 40;
 /// A window is flushed when its log records reach this uncompressed size, because a flush decompresses them.
-const MAX_INFLATED_LOGS: u64 = 128 << 20;
+const MAX_UNCOMPRESSED_LOG_BYTES: u64 = 128 << 20;
 
 /// Returns the shard and start time of each window that is due.
 pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId, i64)> {
@@ -23,58 +23,58 @@ pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId
         let mut shard = handle.state.write();
         for (window_ms, window) in &mut shard.windows {
             let Some(memtable) = &mut window.open else { continue };
-            let seen_ms = *memtable.seen_ms.get_or_insert(now_ms);
-            let is_over = window_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
-            let is_large = memtable.tables.logs.inflated >= MAX_INFLATED_LOGS;
-            if is_large || is_over && now_ms.saturating_sub(seen_ms) >= MIN_OPEN_MS {
+            let seen_ms = *memtable.first_seen_ms.get_or_insert(now_ms);
+            let has_ended = window_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
+            let is_large = memtable.tables.logs.uncompressed_bytes >= MAX_UNCOMPRESSED_LOG_BYTES;
+            if is_large || has_ended && now_ms.saturating_sub(seen_ms) >= MIN_OPEN_MS {
                 chosen.insert((handle.id, *window_ms));
             } else {
                 open.entry(*window_ms).or_default().push((handle.id, memtable.tables.bytes()));
             }
         }
     }
-    make_room(core, &open, &mut chosen);
-    unpin(core, &mut chosen);
+    relieve_memory_pressure(core, &open, &mut chosen);
+    unpin_wal(core, &mut chosen);
     chosen
 }
 
 /// If memory usage is above the high watermark, chooses the oldest windows until it would fall below the low
 /// watermark.
-fn make_room(
+fn relieve_memory_pressure(
     core: &StoreCore,
     open: &BTreeMap<i64, Vec<(ShardId, usize)>>,
     chosen: &mut HashSet<(ShardId, i64)>,
 ) {
     let limit = core.config.memory_limit_bytes;
     let mut used = core.memory();
-    if used < limit / 100 * HIGH_PERCENT {
+    if used < limit / 100 * HIGH_WATERMARK_PERCENT {
         return;
     }
-    for (window_ms, of_shards) in open {
-        for (shard, bytes) in of_shards {
+    for (window_ms, shard_sizes) in open {
+        for (shard, bytes) in shard_sizes {
             chosen.insert((*shard, *window_ms));
             used = used.saturating_sub(*bytes as u64);
         }
-        if used < limit / 100 * LOW_PERCENT {
+        if used < limit / 100 * LOW_WATERMARK_PERCENT {
             return;
         }
     }
 }
 
 /// If the WAL is too large, chooses the windows that prevent trimming its oldest segment.
-fn unpin(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
-    let Some(log) = core.log.get() else { return };
-    let most = (core.config.memory_limit_bytes / 2).max(4 * core.config.segment_bytes);
-    if log.bytes() <= most {
+fn unpin_wal(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
+    let Some(wal) = core.wal.get() else { return };
+    let max_wal_bytes = (core.config.memory_limit_bytes / 2).max(4 * core.config.segment_bytes);
+    if wal.bytes() <= max_wal_bytes {
         return;
     }
-    for shard in log.pinning(&|shard| core.base_seq(shard)) {
+    for shard in wal.shards_pinning_oldest_segment(&|shard| core.base_seq(shard)) {
         let Some(handle) = core.find(shard) else { continue };
         let state = handle.state.read();
-        let first = state
+        let oldest = state
             .windows
             .iter()
-            .min_by_key(|(_, window)| window.memtables().map(|memtable| memtable.from).min());
-        chosen.extend(first.map(|(window_ms, _)| (shard, *window_ms)));
+            .min_by_key(|(_, window)| window.memtables().map(|memtable| memtable.first_seq).min());
+        chosen.extend(oldest.map(|(window_ms, _)| (shard, *window_ms)));
     }
 }

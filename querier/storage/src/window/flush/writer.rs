@@ -3,30 +3,30 @@
 
 use std::path::{Path, PathBuf};
 
-use tricord_rocks::{Rocks, SortedFile};
+use tricord_rocks::{RocksDb, SstWriter};
 
-use super::Job;
+use super::FlushJob;
 use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::signal::SIGNALS;
-use crate::window::keys::{self, Generation};
+use crate::window::keys::{self, GenerationId};
 
 /// Writes one generation of a window.
-pub(crate) struct Writer {
-    pub(crate) of: Generation,
-    index: (SortedFile, PathBuf),
-    data: (SortedFile, PathBuf),
+pub(crate) struct FlushWriter {
+    pub(crate) generation: GenerationId,
+    index: (SstWriter, PathBuf),
+    data: (SstWriter, PathBuf),
 }
 
 /// The files of a generation, complete but not yet ingested.
-pub(super) struct Written {
+pub(super) struct FlushOutput {
     index: Option<PathBuf>,
     data: PathBuf,
     bytes: u64,
 }
 
 /// Ingests all index files atomically, and then all data files atomically. Returns their total size in bytes.
-pub(super) fn ingest(rocks: &Rocks, files: Vec<Written>) -> Result<u64, Error> {
+pub(super) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Error> {
     let (mut indexes, mut data, mut bytes) = (Vec::new(), Vec::new(), 0);
     for file in files {
         indexes.extend(file.index);
@@ -40,26 +40,29 @@ pub(super) fn ingest(rocks: &Rocks, files: Vec<Written>) -> Result<u64, Error> {
     Ok(bytes)
 }
 
-impl Writer {
+impl FlushWriter {
     /// Creates both files in the staging directory `dir`.
-    pub(super) fn begin(rocks: &Rocks, dir: &Path, of: Generation) -> Result<Self, Error> {
-        std::fs::create_dir_all(dir).map_err(|error| Error::io("make directory", dir, &error))?;
-        let file = |family: &str| -> Result<(SortedFile, PathBuf), Error> {
-            let path = dir.join(format!("{}-{}-{}-{family}.sst", of.class, of.window_ms, of.number));
-            Ok((rocks.sorted_file(family, &path)?, path))
+    pub(super) fn create(rocks: &RocksDb, dir: &Path, generation: GenerationId) -> Result<Self, Error> {
+        std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
+        let file = |family: &str| -> Result<(SstWriter, PathBuf), Error> {
+            let path = dir.join(format!(
+                "{}-{}-{}-{family}.sst",
+                generation.class, generation.window_ms, generation.number
+            ));
+            Ok((rocks.sst_writer(family, &path)?, path))
         };
-        Ok(Self { of, index: file(keys::INDEX)?, data: file(keys::DATA)? })
+        Ok(Self { generation, index: file(keys::INDEX)?, data: file(keys::DATA)? })
     }
 
     /// Adds a shard's data for this writer's retention class, and returns its manifest entry.
-    pub(super) fn write(&mut self, job: &Job) -> Result<ManifestEntry, Error> {
-        let mut listed = ManifestEntry::written_out(self.of, job.through);
+    pub(super) fn write(&mut self, job: &FlushJob) -> Result<ManifestEntry, Error> {
+        let mut entry = ManifestEntry::from_flush(self.generation, job.through);
         for (signal, stored) in SIGNALS {
-            listed.records[signal] = stored.flush(job, self)?;
+            entry.records[signal] = stored.flush(job, self)?;
         }
-        let (key, value) = super::manifest_entry_pair(self.of, job.shard, &listed);
+        let (key, value) = super::manifest_entry_pair(self.generation, job.shard, &entry);
         self.put_data(key, value);
-        Ok(listed)
+        Ok(entry)
     }
 
     /// Adds a key-value pair to the index file. Keys may be added in any order.
@@ -73,14 +76,14 @@ impl Writer {
     }
 
     /// Writes both files to disk. An empty index file is skipped.
-    pub(super) fn close(self) -> Result<Written, Error> {
+    pub(super) fn finish(self) -> Result<FlushOutput, Error> {
         let Self { index: (index, index_path), data: (data, data_path), .. } = self;
-        let mut written = Written { index: None, data: data_path, bytes: 0 };
+        let mut output = FlushOutput { index: None, data: data_path, bytes: 0 };
         if !index.is_empty() {
-            written.bytes += index.finish()?;
-            written.index = Some(index_path);
+            output.bytes += index.finish()?;
+            output.index = Some(index_path);
         }
-        written.bytes += data.finish()?;
-        Ok(written)
+        output.bytes += data.finish()?;
+        Ok(output)
     }
 }

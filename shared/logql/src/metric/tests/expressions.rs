@@ -6,9 +6,9 @@ use tricord_series::StepGrid;
 use super::super::*;
 use crate::ast::Expr;
 use crate::parse;
-use crate::pipeline::{Pipeline, Record};
+use crate::pipeline::{Pipeline, PipelineInput};
 
-const SECOND: i64 = 1_000_000_000;
+const SECOND_NS: i64 = 1_000_000_000;
 
 /// Log lines with their timestamps in seconds.
 const LINES: [(i64, &str); 8] = [
@@ -22,50 +22,55 @@ const LINES: [(i64, &str); 8] = [
     (22, "b= n=5"),
 ];
 
-fn folded(part: &Part, steps: StepGrid) -> Result<Folded, EvalError> {
-    let mut folder = Folder::new(part, steps);
-    let mut pipeline = Pipeline::of_range(&part.range, &folder.needs(), 0).unwrap();
+fn aggregate_lines(aggregation: &PushedAggregation, steps: StepGrid) -> Result<PartialSeries, EvalError> {
+    let mut aggregator = RangeAggregator::new(aggregation, steps);
+    let mut pipeline =
+        Pipeline::for_range_aggregation(&aggregation.range, &aggregator.required_labels(), 0).unwrap();
     pipeline.set_stream(&Labels::from_pairs([("app", "shop")]));
     for (time, line) in LINES {
-        let time_ns = time * SECOND;
-        if let Some(output) = pipeline.run(&Record { time_ns, line, metadata: &[] }) {
-            folder.push(output.labels, time_ns, 0, output.line.len(), output.value)?;
+        let time_ns = time * SECOND_NS;
+        if let Some(output) = pipeline.run(&PipelineInput { time_ns, line, metadata: &[] }) {
+            aggregator.push(output.labels, time_ns, 0, output.line.len(), output.value)?;
         }
     }
-    Ok(folder.finish())
+    Ok(aggregator.finish())
 }
 
 /// Runs a query and formats each series on one line, with points as `value@seconds`. In the query, `$`
 /// expands to a selector with a `logfmt` parser.
-fn ask(query: &str, steps: StepGrid) -> String {
+fn run_query(query: &str, steps: StepGrid) -> String {
     let query = query.replace('$', "{app=\"shop\"} | logfmt | drop app");
-    let Expr::Metric(expr) = parse(&query).unwrap() else { panic!("{query} has no numbers") };
+    let Expr::Metric(expr) = parse(&query).unwrap() else { panic!("{query} is not a metric query") };
     let value = || {
-        let parts = parts(&expr).iter().map(|part| folded(part, steps)).collect::<Result<_, _>>()?;
-        evaluate(&expr, steps, parts)
+        let partials = pushed_aggregations(&expr)
+            .iter()
+            .map(|aggregation| aggregate_lines(aggregation, steps))
+            .collect::<Result<_, _>>()?;
+        evaluate(&expr, steps, partials)
     };
     let series = match value() {
-        Ok(Value::Series(series)) => series,
-        Ok(Value::Scalar(number)) => return number.to_string(),
+        Ok(MetricValue::Series(series)) => series,
+        Ok(MetricValue::Scalar(number)) => return number.to_string(),
         Err(EvalError::Data(_)) => return "wrong data".to_owned(),
         Err(EvalError::Matching(_)) => return "no match".to_owned(),
     };
-    let line = |one: Series| {
-        let labels: Vec<String> = one.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let points = one.points.iter().map(|(time, value)| format!(" {value}@{}", time / SECOND));
+    let format_series = |series: MetricSeries| {
+        let labels: Vec<String> =
+            series.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let points = series.points.iter().map(|(time, value)| format!(" {value}@{}", time / SECOND_NS));
         format!("{{{}}}{}", labels.join(","), points.collect::<String>())
     };
-    series.into_iter().map(line).collect::<Vec<_>>().join("\n")
+    series.into_iter().map(format_series).collect::<Vec<_>>().join("\n")
 }
 
 #[track_caller]
 fn check(query: &str, expected: &[&str]) {
-    let steps = StepGrid::from_range(10 * SECOND, 30 * SECOND, 10 * SECOND);
-    assert_eq!(ask(query, steps), expected.join("\n"), "{query}");
+    let steps = StepGrid::from_range(10 * SECOND_NS, 30 * SECOND_NS, 10 * SECOND_NS);
+    assert_eq!(run_query(query, steps), expected.join("\n"), "{query}");
 }
 
 #[test]
-fn series_are_grouped_step_by_step() {
+fn groups_series_at_each_step() {
     check(
         "sum by (a) (count_over_time($[10s]))",
         &["{} 1@30", "{a=x} 2@10 1@20", "{a=y} 1@10 1@30", "{a=z} 2@20"],
@@ -79,13 +84,13 @@ fn series_are_grouped_step_by_step() {
 }
 
 #[test]
-fn a_label_is_kept_where_its_number_is_unwrapped_and_grouped_by() {
+fn keeps_unwrapped_label_only_when_grouped_by_it() {
     check("sum by (n) (sum_over_time($ | a = \"z\" | unwrap n [10s]))", &["{n=0} 0@20", "{n=3} 3@20"]);
     check("sum_over_time($ | keep n, a | a = \"z\" | unwrap n [10s])", &["{a=z} 3@20"]);
 }
 
 #[test]
-fn the_first_of_equal_values_are_those_whose_labels_come_first() {
+fn topk_breaks_ties_by_label_order() {
     check("topk(1, sum by (a) (count_over_time($[10s])))", &["{} 1@30", "{a=x} 2@10", "{a=z} 2@20"]);
     check(
         "bottomk(1, sum by (a) (count_over_time($ | a != \"\" [20s])))",
@@ -98,16 +103,19 @@ fn the_first_of_equal_values_are_those_whose_labels_come_first() {
 }
 
 #[test]
-fn instants_are_sorted_by_value() {
-    let at = StepGrid::instant(20 * SECOND);
+fn sorts_instant_results_by_value() {
+    let instant = StepGrid::instant(20 * SECOND_NS);
     let sum = "sum by (a) (sum_over_time($ | unwrap n [20s]))";
-    assert_eq!(ask(&format!("sort({sum})"), at), "{a=y} -1@20\n{a=z} 3@20\n{a=x} 11@20");
-    assert_eq!(ask(&format!("sort_desc({sum} / 0)"), at), "{a=x} NaN@20\n{a=y} NaN@20\n{a=z} NaN@20");
-    assert_eq!(ask(&format!("sort_desc({sum})"), at), "{a=x} 11@20\n{a=z} 3@20\n{a=y} -1@20");
+    assert_eq!(run_query(&format!("sort({sum})"), instant), "{a=y} -1@20\n{a=z} 3@20\n{a=x} 11@20");
+    assert_eq!(
+        run_query(&format!("sort_desc({sum} / 0)"), instant),
+        "{a=x} NaN@20\n{a=y} NaN@20\n{a=z} NaN@20"
+    );
+    assert_eq!(run_query(&format!("sort_desc({sum})"), instant), "{a=x} 11@20\n{a=z} 3@20\n{a=y} -1@20");
 }
 
 #[test]
-fn operators_find_partners_at_each_step() {
+fn matches_vectors_at_each_step() {
     let by = |labels: &str| format!("sum by ({labels}) (count_over_time($ | a != \"\" [10s]))");
     let (a, ab, b) = (&by("a"), &by("a, b"), &by("b"));
     check(&format!("{a} + on (a) {a}"), &["{a=x} 4@10 2@20", "{a=y} 2@10 2@30", "{a=z} 4@20"]);
@@ -124,7 +132,7 @@ fn operators_find_partners_at_each_step() {
 }
 
 #[test]
-fn sets_take_samples_whole() {
+fn set_operators_keep_or_drop_samples() {
     let sum = |filter: &str| format!("sum by (a) (count_over_time($ | {filter} [10s]))");
     let (x, all) = (&sum("a = \"x\""), &sum("a != \"\""));
     check(&format!("{all} unless {x}"), &["{a=y} 1@10 1@30", "{a=z} 2@20"]);
@@ -136,7 +144,7 @@ fn sets_take_samples_whole() {
 }
 
 #[test]
-fn series_that_a_replacement_makes_equal_add_up() {
+fn combines_series_with_equal_labels_after_label_replace() {
     let replaced =
         "label_replace(sum by (a) (count_over_time($ | a != \"\" [20s])), \"a\", \"any\", \"a\", \".\")";
     check(&format!("sum by (a) ({replaced})"), &["{a=any} 3@10 6@20 4@30"]);
@@ -145,9 +153,9 @@ fn series_that_a_replacement_makes_equal_add_up() {
 }
 
 #[test]
-fn counters_rise_over_their_resets() {
-    let steps = StepGrid::instant(20 * SECOND);
-    let rate: f64 = ask("rate_counter($ | drop a, b | unwrap n [20s])", steps)[3..]
+fn rate_counter_handles_resets() {
+    let steps = StepGrid::instant(20 * SECOND_NS);
+    let rate: f64 = run_query("rate_counter($ | drop a, b | unwrap n [20s])", steps)[3..]
         .split('@')
         .next()
         .unwrap()
@@ -159,7 +167,7 @@ fn counters_rise_over_their_resets() {
 }
 
 #[test]
-fn errors_fail_a_query_that_meets_them() {
+fn unhandled_pipeline_error_fails_query() {
     check("count_over_time($ | a > 1 [10s])", &["wrong data"]);
     check("sum(count_over_time($ | a > 1 | __error__ = \"\" [10s]))", &[]);
     check(

@@ -11,9 +11,9 @@ use crate::ast::*;
 use crate::pipeline::LineLabels;
 
 /// A line without labels: its timestamp, order and value.
-type Line = (i64, u64, f64);
+type TestLine = (i64, u64, f64);
 
-fn range(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
+fn range_aggregation(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
     let log = LogExpr { matchers: vec![Matcher::equal("a", "b")], stages: Vec::new() };
     let unwrap = Unwrap { label: "n".to_owned(), conversion: Conversion::None, filters: Vec::new() };
     let counts = matches!(op, RangeOp::Count | RangeOp::Bytes | RangeOp::BytesRate);
@@ -31,41 +31,48 @@ fn range(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
 
 /// Distributes the lines over `count` shards, and returns each shard's partial result after an encoding round
 /// trip.
-fn shards(part: &Part, steps: StepGrid, lines: &[Line], count: usize) -> Vec<Folded> {
-    let fold = |shard: usize| {
-        let mut folder = Folder::new(part, steps);
+fn shard_partials(
+    aggregation: &PushedAggregation,
+    steps: StepGrid,
+    lines: &[TestLine],
+    count: usize,
+) -> Vec<PartialSeries> {
+    let aggregate_shard = |shard: usize| {
+        let mut aggregator = RangeAggregator::new(aggregation, steps);
         for (time, order, value) in lines.iter().skip(shard).step_by(count) {
-            folder.push(&LineLabels::default(), *time, *order, 7, Some(*value)).unwrap();
+            aggregator.push(&LineLabels::default(), *time, *order, 7, Some(*value)).unwrap();
         }
-        let folded = folder.finish();
+        let partial = aggregator.finish();
         let mut bytes = Vec::new();
-        folded.encode(&mut Writer::new(&mut bytes));
+        partial.encode(&mut Writer::new(&mut bytes));
         let mut input = Reader::new(&bytes);
-        let decoded = Folded::decode(&mut input).unwrap();
+        let decoded = PartialSeries::decode(&mut input).unwrap();
         assert!(input.is_empty());
-        assert_eq!(format!("{decoded:?}"), format!("{folded:?}"));
+        assert_eq!(format!("{decoded:?}"), format!("{partial:?}"));
         for cut in 0..bytes.len() {
-            assert!(Folded::decode(&mut Reader::new(&bytes[..cut])).is_err());
+            assert!(PartialSeries::decode(&mut Reader::new(&bytes[..cut])).is_err());
         }
         decoded
     };
-    (0..count).map(fold).collect()
+    (0..count).map(aggregate_shard).collect()
 }
 
-fn merged(shards: impl IntoIterator<Item = Folded>) -> Folded {
-    let mut all = Folded::default();
+fn merge_all(shards: impl IntoIterator<Item = PartialSeries>) -> PartialSeries {
+    let mut all = PartialSeries::default();
     shards.into_iter().for_each(|shard| all.merge(shard));
     all
 }
 
-fn points(expr: &MetricExpr, steps: StepGrid, folded: Folded) -> Vec<(i64, u64)> {
-    let Value::Series(series) = evaluate(expr, steps, vec![folded]).unwrap() else { panic!("a number") };
+fn eval_points(expr: &MetricExpr, steps: StepGrid, partial: PartialSeries) -> Vec<(i64, u64)> {
+    let MetricValue::Series(series) = evaluate(expr, steps, vec![partial]).unwrap() else {
+        panic!("expected series, got a scalar")
+    };
     assert!(series.len() <= 1);
-    series.into_iter().flat_map(|one| one.points).map(|(time, value)| (time, value.to_bits())).collect()
+    series.into_iter().flat_map(|only| only.points).map(|(time, value)| (time, value.to_bits())).collect()
 }
 
 /// Computes `op` over the lines of one window, directly from its definition.
-fn defined(op: RangeOp, lines: &[Line], seconds: f64) -> f64 {
+fn naive_value(op: RangeOp, lines: &[TestLine], seconds: f64) -> f64 {
     let values: Vec<f64> = lines.iter().map(|(.., value)| *value).collect();
     let count = values.len() as f64;
     let sum: f64 = values.iter().sum();
@@ -112,99 +119,99 @@ const OPS: [RangeOp; 13] = [
 
 proptest! {
     #[test]
-    fn windows_are_what_their_definition_says(
+    fn windows_match_naive_evaluation(
         op in prop::sample::select(&OPS[..]),
         (start, length, step) in (-50i64..50, 0i64..200, 1i64..40),
         (range_ns, offset) in (1i64..150, -30i64..30),
         lines in prop::collection::vec((-250i64..300, -99i32..99), 0..60),
     ) {
         let steps = StepGrid::from_range(start, start + length, step);
-        let mut lines: Vec<Line> =
+        let mut lines: Vec<TestLine> =
             (0..).zip(lines).map(|(order, (time, value))| (time, order, f64::from(value) / 8.0)).collect();
-        let expr = MetricExpr::Range(range(op, range_ns, offset));
-        let part = parts(&expr).remove(0);
-        let whole = points(&expr, steps, merged(shards(&part, steps, &lines, 1)));
-        let mut split = shards(&part, steps, &lines, 3);
-        split.reverse();
-        prop_assert_eq!(&whole, &points(&expr, steps, merged(split)));
+        let expr = MetricExpr::Range(range_aggregation(op, range_ns, offset));
+        let aggregation = pushed_aggregations(&expr).remove(0);
+        let unsharded = eval_points(&expr, steps, merge_all(shard_partials(&aggregation, steps, &lines, 1)));
+        let mut sharded = shard_partials(&aggregation, steps, &lines, 3);
+        sharded.reverse();
+        prop_assert_eq!(&unsharded, &eval_points(&expr, steps, merge_all(sharded)));
 
         lines.sort_by_key(|(time, order, _)| (*time, *order));
-        let mut whole = whole.into_iter().peekable();
+        let mut unsharded = unsharded.into_iter().peekable();
         for time in steps.times() {
             let (from, to) = (time - offset - range_ns, time - offset);
-            let window: Vec<Line> = lines.iter().filter(|line| line.0 > from && line.0 <= to).copied().collect();
-            let found = whole.next_if(|(at, _)| *at == time).map(|(_, bits)| f64::from_bits(bits));
-            prop_assert_eq!(found.is_some(), !window.is_empty());
-            if let Some(found) = found {
-                let wanted = defined(op, &window, range_ns as f64 / 1e9);
-                prop_assert!((found - wanted).abs() <= 1e-9 * wanted.abs().max(1.0), "{found} is not {wanted}");
+            let window: Vec<TestLine> = lines.iter().filter(|line| line.0 > from && line.0 <= to).copied().collect();
+            let actual = unsharded.next_if(|(point_time, _)| *point_time == time).map(|(_, bits)| f64::from_bits(bits));
+            prop_assert_eq!(actual.is_some(), !window.is_empty());
+            if let Some(actual) = actual {
+                let expected = naive_value(op, &window, range_ns as f64 / 1e9);
+                prop_assert!((actual - expected).abs() <= 1e-9 * expected.abs().max(1.0), "expected {expected}, got {actual}");
             }
         }
-        prop_assert_eq!(whole.next(), None);
+        prop_assert_eq!(unsharded.next(), None);
     }
 
     #[test]
-    fn damaged_states_are_refused_or_harmless(
-        (op, other) in (prop::sample::select(&OPS[..]), prop::sample::select(&OPS[..])),
+    fn corrupt_states_do_not_panic(
+        (op, other_op) in (prop::sample::select(&OPS[..]), prop::sample::select(&OPS[..])),
         lines in prop::collection::vec((0i64..100, -9i32..9), 1..20),
-        damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+        corruptions in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
         let steps = StepGrid::from_range(0, 100, 7);
-        let part = parts(&MetricExpr::Range(range(op, 20, 0))).remove(0);
-        let lines: Vec<Line> = lines.into_iter().map(|(time, value)| (time, 0, f64::from(value))).collect();
+        let aggregation = pushed_aggregations(&MetricExpr::Range(range_aggregation(op, 20, 0))).remove(0);
+        let lines: Vec<TestLine> = lines.into_iter().map(|(time, value)| (time, 0, f64::from(value))).collect();
         let mut bytes = Vec::new();
-        merged(shards(&part, steps, &lines, 1)).encode(&mut Writer::new(&mut bytes));
-        for (at, byte) in damage {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+        merge_all(shard_partials(&aggregation, steps, &lines, 1)).encode(&mut Writer::new(&mut bytes));
+        for (index, byte) in corruptions {
+            let index = index.index(bytes.len());
+            bytes[index] = byte;
         }
-        if let Ok(mut folded) = Folded::decode(&mut Reader::new(&bytes)) {
-            folded.merge(merged(shards(&part, steps, &lines, 1)));
-            folded.encode(&mut Writer::new(&mut Vec::new()));
-            let value = evaluate(&MetricExpr::Range(range(other, 20, 0)), steps, vec![folded]);
+        if let Ok(mut partial) = PartialSeries::decode(&mut Reader::new(&bytes)) {
+            partial.merge(merge_all(shard_partials(&aggregation, steps, &lines, 1)));
+            partial.encode(&mut Writer::new(&mut Vec::new()));
+            let value = evaluate(&MetricExpr::Range(range_aggregation(other_op, 20, 0)), steps, vec![partial]);
             prop_assert!(value.is_ok());
         }
     }
 
     #[test]
-    fn absence_is_the_steps_without_lines(times in prop::collection::vec(0i64..200, 0..6), range_ns in 1i64..60) {
+    fn absent_returns_steps_without_lines(times in prop::collection::vec(0i64..200, 0..6), range_ns in 1i64..60) {
         let steps = StepGrid::from_range(0, 200, 9);
-        let lines: Vec<Line> = times.iter().map(|time| (*time, 0, 0.0)).collect();
-        let expr = MetricExpr::Range(range(RangeOp::Absent, range_ns, 0));
-        let part = parts(&expr).remove(0);
-        let found = points(&expr, steps, merged(shards(&part, steps, &lines, 2)));
-        let wanted = steps.times().filter(|step| !times.iter().any(|time| *time > step - range_ns && time <= step));
-        let one = 1f64.to_bits();
-        prop_assert_eq!(found, wanted.map(|step| (step, one)).collect::<Vec<_>>());
+        let lines: Vec<TestLine> = times.iter().map(|time| (*time, 0, 0.0)).collect();
+        let expr = MetricExpr::Range(range_aggregation(RangeOp::Absent, range_ns, 0));
+        let aggregation = pushed_aggregations(&expr).remove(0);
+        let actual = eval_points(&expr, steps, merge_all(shard_partials(&aggregation, steps, &lines, 2)));
+        let expected = steps.times().filter(|step| !times.iter().any(|time| *time > step - range_ns && time <= step));
+        let one_bits = 1f64.to_bits();
+        prop_assert_eq!(actual, expected.map(|step| (step, one_bits)).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn a_long_range_does_not_multiply_the_work() {
+fn long_range_does_not_multiply_buckets() {
     let (minute, hour) = (60_000_000_000, 3_600_000_000_000);
-    let expr = MetricExpr::Range(range(RangeOp::Count, hour, 0));
+    let expr = MetricExpr::Range(range_aggregation(RangeOp::Count, hour, 0));
     let steps = StepGrid::from_range(0, 24 * hour, minute);
-    let mut folder = Folder::new(&parts(&expr)[0], steps);
-    assert_eq!(folder.times(), (-hour, 24 * hour));
+    let mut aggregator = RangeAggregator::new(&pushed_aggregations(&expr)[0], steps);
+    assert_eq!(aggregator.time_range(), (-hour, 24 * hour));
     for second in 0..86_400 {
-        folder.push(&LineLabels::default(), second * 1_000_000_000, 0, 1, None).unwrap();
+        aggregator.push(&LineLabels::default(), second * 1_000_000_000, 0, 1, None).unwrap();
     }
-    let bytes = folder.bytes();
-    let folded = folder.finish();
+    let bytes = aggregator.memory_bytes();
+    let partial = aggregator.finish();
     // There is one bucket per minute, plus one for the first second, although each line is in 60 windows.
-    assert_eq!(folded.series[0].buckets.len(), 1441);
-    assert!(bytes >= folded.bytes() && bytes < 60_000, "{bytes} bytes");
-    let counts = points(&expr, steps, folded);
+    assert_eq!(partial.series[0].buckets.len(), 1441);
+    assert!(bytes >= partial.memory_bytes() && bytes < 60_000, "{bytes} bytes");
+    let counts = eval_points(&expr, steps, partial);
     assert_eq!(counts[100], (100 * minute, 3600f64.to_bits()));
 }
 
 #[test]
-fn series_that_the_outer_aggregation_removes_are_not_kept() {
+fn pushes_down_grouping_only_when_result_is_unchanged() {
     let by = |label: &str| Some(Grouping { without: false, labels: vec![label.to_owned()] });
     let groups = |outer: VectorOp, inner: RangeOp| {
-        let expr = Box::new(MetricExpr::Range(range(inner, 1, 0)));
+        let expr = Box::new(MetricExpr::Range(range_aggregation(inner, 1, 0)));
         let agg = VectorAggregation { op: outer, param: None, expr, grouping: by("x") };
-        parts(&MetricExpr::Vector(agg)).remove(0).groups
+        pushed_aggregations(&MetricExpr::Vector(agg)).remove(0).groups
     };
     assert_eq!(groups(VectorOp::Sum, RangeOp::Rate), by("x"));
     assert_eq!(groups(VectorOp::Max, RangeOp::Max), by("x"));
@@ -217,11 +224,11 @@ fn series_that_the_outer_aggregation_removes_are_not_kept() {
 }
 
 #[test]
-fn malformed_states_are_refused() {
+fn rejects_malformed_states() {
     let decode = |write: &dyn Fn(&mut Writer<'_>)| {
         let mut bytes = Vec::new();
         write(&mut Writer::new(&mut bytes));
-        Folded::decode(&mut Reader::new(&bytes))
+        PartialSeries::decode(&mut Reader::new(&bytes))
     };
     let series = |out: &mut Writer<'_>, key: &[u8], from: u64| {
         out.u64(0);
@@ -231,45 +238,45 @@ fn malformed_states_are_refused() {
         out.u64(0);
         out.u64(5);
     };
-    let head = |out: &mut Writer<'_>, count: u64, kind: u8| {
+    let header = |out: &mut Writer<'_>, count: u64, kind: u8| {
         out.u64(count);
         out.u8(kind);
     };
     assert!(
         decode(&|out| {
-            head(out, 1, 0);
+            header(out, 1, 0);
             series(out, b"\x01a\x01b", 3)
         })
         .is_ok()
     );
     assert!(
         decode(&|out| {
-            head(out, 1, 99);
+            header(out, 1, 99);
             series(out, b"\x01a\x01b", 3)
         })
         .is_err()
     );
     assert!(
         decode(&|out| {
-            head(out, 1, 0);
+            header(out, 1, 0);
             series(out, b"\x01a\x09b", 3)
         })
         .is_err()
     );
     assert!(
         decode(&|out| {
-            head(out, 1, 0);
+            header(out, 1, 0);
             series(out, b"\x01a\x01b", 1 << 40)
         })
         .is_err()
     );
     assert!(
         decode(&|out| {
-            head(out, 2, 0);
+            header(out, 2, 0);
             series(out, b"\x01b\x00", 3);
             series(out, b"\x01a\x00", 3)
         })
         .is_err()
     );
-    assert!(decode(&|out| head(out, u64::MAX, 0)).is_err());
+    assert!(decode(&|out| header(out, u64::MAX, 0)).is_err());
 }

@@ -1,12 +1,12 @@
 //! Tests of the JSON scanner.
 
-use super::super::labels::{LineLabels, Wanted};
+use super::super::labels::{LineLabels, RequiredNames};
 use super::*;
 
-fn read(line: &str, wanted: Option<&Wanted>) -> String {
+fn extract(line: &str, required_names: Option<&RequiredNames>) -> String {
     let mut labels = LineLabels::default();
-    labels.begin(&[]);
-    let result = Fields::default().read(line, &mut Sink::new(&mut labels, wanted));
+    labels.start_line(&[]);
+    let result = JsonParser::default().parse(line, &mut LabelSink::new(&mut labels, required_names));
     let mut found: Vec<_> = labels.iter().map(|(name, value, _)| format!("{name}={value}")).collect();
     found.extend(result.err().map(|error| format!("! {error}")));
     found.join(" ")
@@ -14,11 +14,11 @@ fn read(line: &str, wanted: Option<&Wanted>) -> String {
 
 #[track_caller]
 fn check(line: &str, expected: &str) {
-    assert_eq!(read(line, None), expected);
+    assert_eq!(extract(line, None), expected);
 }
 
 #[test]
-fn fields_of_all_kinds() {
+fn flattens_all_value_types() {
     check(
         r#" {"n":1e3, "x" : 1.50 ,"b":true,"t":"a\n\u00e9\ud83d\ude00","z":null} "#,
         "b=true n=1e3 t=a\né😀 x=1.50",
@@ -30,20 +30,20 @@ fn fields_of_all_kinds() {
 }
 
 #[test]
-fn a_long_key_over_many_fields_is_a_parser_error() {
-    let fields: Vec<String> = (0..2000).map(|at| format!("\"f{at}\":1")).collect();
+fn rejects_excessive_flattened_names() {
+    let fields: Vec<String> = (0..2000).map(|index| format!("\"f{index}\":1")).collect();
     let line = |key_bytes: usize| format!("{{\"{}\":{{{}}}}}", "k".repeat(key_bytes), fields.join(","));
-    assert!(!read(&line(100), None).contains('!'));
-    let labels = read(&line(10_000), None);
+    assert!(!extract(&line(100), None).contains('!'));
+    let labels = extract(&line(10_000), None);
     assert!(labels.ends_with(NAMES_TOO_LONG) && labels.len() < 1 << 20, "{} bytes", labels.len());
 }
 
 #[test]
-fn broken_lines_give_what_stands_before_the_break() {
-    check(r#"{"a":1,"b":7"#, &format!("a=1 b=7 ! {NO_END_OF_ARRAY}"));
-    check(r#"{"a":1 "b":2}"#, &format!("a=1 ! {NO_END_OF_OBJECT}"));
-    check(r#"{"a":1,"b":"x"#, &format!("a=1 ! {NO_END_OF_TEXT}"));
-    check(r#"{"a":1,"b":"x\"#, &format!("a=1 ! {NO_END_OF_TEXT}"));
+fn keeps_fields_before_syntax_error() {
+    check(r#"{"a":1,"b":7"#, &format!("a=1 b=7 ! {UNTERMINATED_ARRAY}"));
+    check(r#"{"a":1 "b":2}"#, &format!("a=1 ! {UNTERMINATED_OBJECT}"));
+    check(r#"{"a":1,"b":"x"#, &format!("a=1 ! {UNTERMINATED_STRING}"));
+    check(r#"{"a":1,"b":"x\"#, &format!("a=1 ! {UNTERMINATED_STRING}"));
     check(r#"{"a":1,"b"}"#, &format!("a=1 ! {MALFORMED}"));
     check(r#"{"a":1,"b":"#, &format!("a=1 ! {MALFORMED}"));
     check(r#"{"a":NaN}"#, &format!("! {UNKNOWN_VALUE}"));
@@ -51,40 +51,40 @@ fn broken_lines_give_what_stands_before_the_break() {
     check(r#"{"a":1}x"#, "a=1");
     check(r#"{"a":1,}"#, "a=1");
     for line in ["", "text", "[1]", "null"] {
-        check(line, &format!("! {NO_END_OF_OBJECT}"));
+        check(line, &format!("! {UNTERMINATED_OBJECT}"));
     }
 }
 
 #[test]
-fn reading_ends_when_all_is_found() {
-    let wanted = Wanted::new(["b".to_owned()]);
-    assert_eq!(read(r#"{"a":1,"b":2,"#, Some(&wanted)), "b=2");
-    let wanted = Wanted::new(["b".to_owned(), "__error__".to_owned()]);
-    assert_eq!(read(r#"{"a":1,"b":2,"#, Some(&wanted)), format!("b=2 ! {NO_END_OF_OBJECT}"));
+fn stops_after_required_labels_are_found() {
+    let required_names = RequiredNames::new(["b".to_owned()]);
+    assert_eq!(extract(r#"{"a":1,"b":2,"#, Some(&required_names)), "b=2");
+    let required_names = RequiredNames::new(["b".to_owned(), "__error__".to_owned()]);
+    assert_eq!(extract(r#"{"a":1,"b":2,"#, Some(&required_names)), format!("b=2 ! {UNTERMINATED_OBJECT}"));
 }
 
 #[test]
-fn quotes_are_found_at_any_place() {
-    for at in 0..40 {
+fn finds_quote_at_every_offset() {
+    for index in 0..40 {
         let mut line = "é".repeat(20).into_bytes();
-        line[at] = b'"';
+        line[index] = b'"';
         line.push(b'\\');
-        assert_eq!(quote_or_escape(&line), Some(at));
-        assert_eq!(quote_or_escape(&line[at + 1..]), Some(39 - at));
+        assert_eq!(find_quote_or_backslash(&line), Some(index));
+        assert_eq!(find_quote_or_backslash(&line[index + 1..]), Some(39 - index));
     }
-    assert_eq!(quote_or_escape(b"#!][ no such byte \x7f"), None);
+    assert_eq!(find_quote_or_backslash(b"#!][ no such byte \x7f"), None);
 }
 
 proptest::proptest! {
     #[test]
-    fn any_text_may_come(line in r#"[{}\[\]":,a1\\u \-é]{0,40}"#) {
-        read(&line, None);
-        read(&line, Some(&Wanted::new(["a".to_owned()])));
+    fn arbitrary_input_does_not_panic(line in r#"[{}\[\]":,a1\\u \-é]{0,40}"#) {
+        extract(&line, None);
+        extract(&line, Some(&RequiredNames::new(["a".to_owned()])));
     }
 
     #[test]
-    fn what_serde_writes_is_read(texts in proptest::collection::btree_map("[a-z]{1,3}", ".{0,12}", 0..6)) {
-        let expected: Vec<_> = texts.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        proptest::prop_assert_eq!(read(&serde_json::to_string(&texts).unwrap(), None), expected.join(" "));
+    fn parses_serde_json_output(fields in proptest::collection::btree_map("[a-z]{1,3}", ".{0,12}", 0..6)) {
+        let expected: Vec<_> = fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        proptest::prop_assert_eq!(extract(&serde_json::to_string(&fields).unwrap(), None), expected.join(" "));
     }
 }

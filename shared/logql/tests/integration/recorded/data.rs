@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tricord_logql::pipeline::Record;
+use tricord_logql::pipeline::PipelineInput;
 use tricord_model::{Labels, Matcher};
 
-use super::level::detect;
+use super::level::detect_level;
 
 /// An arbitrary midnight UTC. Recorded timestamps are offsets from it.
 pub(crate) const BASE_NS: i64 = 20_517 * 86_400 * 1_000_000_000;
 
 /// Labels from which `service_name` is derived, in order of precedence.
-const SERVICES: [&str; 14] = [
+const SERVICE_NAME_LABELS: [&str; 14] = [
     "service_name",
     "service",
     "app",
@@ -30,7 +30,7 @@ const SERVICES: [&str; 14] = [
 ];
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct TestEntry {
     pub(crate) time_ns: i64,
     pub(crate) line: String,
     /// Sorted by name.
@@ -38,47 +38,47 @@ pub(crate) struct Entry {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Stream {
+pub(crate) struct TestStream {
     pub(crate) labels: Labels,
     /// Sorted by timestamp, then by arrival order.
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<TestEntry>,
 }
 
-impl Entry {
-    pub(crate) fn borrowed(&self) -> Vec<(&str, &str)> {
-        borrowed(&self.metadata).collect()
+impl TestEntry {
+    pub(crate) fn metadata_refs(&self) -> Vec<(&str, &str)> {
+        as_str_pairs(&self.metadata).collect()
     }
 
     /// Returns the entry as pipeline input.
-    pub(crate) fn record<'a>(&'a self, metadata: &'a [(&'a str, &'a str)]) -> Record<'a> {
-        Record { time_ns: self.time_ns, line: &self.line, metadata }
+    pub(crate) fn record<'a>(&'a self, metadata: &'a [(&'a str, &'a str)]) -> PipelineInput<'a> {
+        PipelineInput { time_ns: self.time_ns, line: &self.line, metadata }
     }
 }
 
-impl Stream {
+impl TestStream {
     pub(crate) fn matches(&self, matchers: &[Matcher]) -> bool {
         matchers.iter().all(|matcher| matcher.matches(self.labels.get(&matcher.name).unwrap_or("")))
     }
 }
 
-fn file(name: &str) -> PathBuf {
+fn data_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql").join(name)
 }
 
-fn lines(name: &str) -> Vec<Value> {
-    let text = std::fs::read_to_string(file(name)).unwrap();
+fn read_json_lines(name: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(data_path(name)).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Loads the range and instant query cases.
-pub(crate) fn cases() -> Vec<Value> {
-    let mut cases = lines("cases.jsonl");
+pub(crate) fn load_cases() -> Vec<Value> {
+    let mut cases = read_json_lines("cases.jsonl");
     cases.retain(|case| case["kind"] == "range" || case["kind"] == "instant");
     assert!(cases.len() > 1000, "only {} cases", cases.len());
     cases
 }
 
-fn pairs(object: &Value) -> Vec<(String, String)> {
+fn sorted_pairs(object: &Value) -> Vec<(String, String)> {
     let fields = object.as_object().into_iter().flatten();
     let mut pairs: Vec<_> =
         fields.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned())).collect();
@@ -86,54 +86,56 @@ fn pairs(object: &Value) -> Vec<(String, String)> {
     pairs
 }
 
-fn borrowed(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
+fn as_str_pairs(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
 /// Loads the streams in the data file and adds the labels that ingestion would add.
-pub(crate) fn streams() -> Vec<Stream> {
-    lines("data.jsonl").iter().map(stream).collect()
+pub(crate) fn load_streams() -> Vec<TestStream> {
+    read_json_lines("data.jsonl").iter().map(ingest_stream).collect()
 }
 
-fn stream(sent: &Value) -> Stream {
-    let mut labels = pairs(&sent["stream"]);
+fn ingest_stream(pushed: &Value) -> TestStream {
+    let mut labels = sorted_pairs(&pushed["stream"]);
     labels.retain(|(_, value)| !value.is_empty());
-    let named = SERVICES.iter().find_map(|name| labels.iter().find(|(label, _)| label == name));
-    let service = named.map_or("unknown_service", |(_, value)| value.as_str()).to_owned();
+    let service_label =
+        SERVICE_NAME_LABELS.iter().find_map(|name| labels.iter().find(|(label, _)| label == name));
+    let service = service_label.map_or("unknown_service", |(_, value)| value.as_str()).to_owned();
     labels.retain(|(name, _)| name != "service_name");
     labels.push(("service_name".to_owned(), service));
-    let mut entries: Vec<Entry> = Vec::new();
-    for value in sent["values"].as_array().unwrap() {
+    let mut entries: Vec<TestEntry> = Vec::new();
+    for value in pushed["values"].as_array().unwrap() {
         let line = value[1].as_str().unwrap().to_owned();
-        let mut metadata = pairs(&value[2]);
-        let level = detect(borrowed(&labels).chain(borrowed(&metadata)), &line);
+        let mut metadata = sorted_pairs(&value[2]);
+        let level = detect_level(as_str_pairs(&labels).chain(as_str_pairs(&metadata)), &line);
         metadata.push(("detected_level".to_owned(), level));
         metadata.sort_unstable();
-        let entry = Entry { time_ns: BASE_NS + value[0].as_i64().unwrap(), line, metadata };
+        let entry = TestEntry { time_ns: BASE_NS + value[0].as_i64().unwrap(), line, metadata };
         // Duplicate entries are stored once.
         if !entries.contains(&entry) {
             entries.push(entry);
         }
     }
     entries.sort_by_key(|entry| entry.time_ns);
-    Stream { labels: Labels::from_pairs(borrowed(&labels)), entries }
+    TestStream { labels: Labels::from_pairs(as_str_pairs(&labels)), entries }
 }
 
 /// Rebuilds streams from recorded responses that contain them in full. Used for OTLP data, whose translation
 /// is not part of LogQL.
-pub(crate) fn streams_of_answers(cases: &[Value], ids: &[&str]) -> Vec<Stream> {
-    let answers = cases.iter().filter(|case| ids.contains(&case["id"].as_str().unwrap()));
-    let shown = answers.flat_map(|case| case["answer"]["result"].as_array().unwrap());
-    shown
-        .map(|shown| {
-            let entry = |value: &Value| Entry {
+pub(crate) fn streams_from_responses(cases: &[Value], ids: &[&str]) -> Vec<TestStream> {
+    let selected_cases = cases.iter().filter(|case| ids.contains(&case["id"].as_str().unwrap()));
+    let results = selected_cases.flat_map(|case| case["answer"]["result"].as_array().unwrap());
+    results
+        .map(|result| {
+            let entry = |value: &Value| TestEntry {
                 time_ns: BASE_NS + value[0].as_i64().unwrap(),
                 line: value[1].as_str().unwrap().to_owned(),
-                metadata: pairs(&value[2]["structuredMetadata"]),
+                metadata: sorted_pairs(&value[2]["structuredMetadata"]),
             };
-            let mut entries: Vec<Entry> = shown["values"].as_array().unwrap().iter().map(entry).collect();
+            let mut entries: Vec<TestEntry> =
+                result["values"].as_array().unwrap().iter().map(entry).collect();
             entries.sort_by_key(|entry| entry.time_ns);
-            Stream { labels: Labels::from_pairs(borrowed(&pairs(&shown["stream"]))), entries }
+            TestStream { labels: Labels::from_pairs(as_str_pairs(&sorted_pairs(&result["stream"]))), entries }
         })
         .collect()
 }

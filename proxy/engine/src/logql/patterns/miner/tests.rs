@@ -2,13 +2,13 @@
 
 use proptest::prelude::*;
 use tricord_logql::ast::Expr;
-use tricord_logql::pipeline::{Needs, Pipeline};
+use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 
 use super::*;
 
 #[test]
-fn what_differs_between_lines_is_left_out() {
-    let mut miner = Miner::new(10_000_000_000);
+fn replaces_differing_words_with_wildcards() {
+    let mut miner = PatternMiner::new(10_000_000_000);
     for (time, line) in [
         (1, "level=info method=GET took=15ms msg=done"),
         (2, "level=info method=GET took=7ms msg=done"),
@@ -18,10 +18,10 @@ fn what_differs_between_lines_is_left_out() {
         (24, "something else altogether"),
         (25, ""),
     ] {
-        miner.take("info", line, [(time * 1_000_000_000, 1)]);
+        miner.add("info", line, [(time * 1_000_000_000, 1)]);
     }
-    miner.take("warn", "user 4 has logged in", [(0, 1)]);
-    let pattern = |text: &str, samples: &[(i64, u64)]| Pattern {
+    miner.add("warn", "user 4 has logged in", [(0, 1)]);
+    let pattern = |text: &str, samples: &[(i64, u64)]| LogPattern {
         level: "info".to_owned(),
         text: text.to_owned(),
         samples: samples.to_vec(),
@@ -30,25 +30,25 @@ fn what_differs_between_lines_is_left_out() {
         pattern("level=info method=GET took=<_> msg=done", &[(0, 2), (20, 1)]),
         pattern("user <_> has logged in", &[(20, 2)]),
     ];
-    assert_eq!(miner.patterns(10), expected);
+    assert_eq!(miner.into_patterns(10), expected);
 }
 
 /// Returns whether `|> pattern` selects the line.
 fn is_selected(pattern: &str, line: &str) -> bool {
     let query = format!("{{a=\"b\"}} |> `{pattern}`");
     let Expr::Log(log) = tricord_logql::parse(&query).unwrap() else { panic!("{query}") };
-    let tests = Pipeline::new(&log, None, &Needs::All, 0).unwrap().take_line_tests();
-    tests.iter().all(|test| test.passes(line))
+    let tests = Pipeline::new(&log, None, &RequiredLabels::All, 0).unwrap().take_line_filters();
+    tests.iter().all(|test| test.matches(line))
 }
 
 /// Returns the patterns for two copies of each line, after checking that each pattern selects the lines it
 /// counts.
 fn mine<T: AsRef<str>>(lines: &[T]) -> Vec<String> {
-    let mut miner = Miner::new(1_000_000_000);
+    let mut miner = PatternMiner::new(1_000_000_000);
     for (second, line) in (0_i64..).zip(lines) {
-        miner.take("", line.as_ref(), [(second * 1_000_000_000, 2)]);
+        miner.add("", line.as_ref(), [(second * 1_000_000_000, 2)]);
     }
-    let patterns = miner.patterns(usize::MAX);
+    let patterns = miner.into_patterns(usize::MAX);
     for pattern in &patterns {
         for (second, _) in &pattern.samples {
             let line = lines[*second as usize].as_ref();
@@ -71,13 +71,13 @@ fn whitespace_is_preserved() {
 }
 
 #[test]
-fn text_that_reads_as_a_capture_is_escaped() {
+fn escapes_text_that_resembles_a_capture() {
     check(&["wrote <div> in 1ms", "wrote <div> in 2ms"], &["wrote <div<_> in <_>"]);
     check(&["wrote <p><_><_></p> <1> <>"], &["wrote <p<_></p> <1> <>"]);
 }
 
 #[test]
-fn distinct_statements_stay_apart() {
+fn keeps_distinct_statements_separate() {
     for lines in [
         ["<_> <_> <_> cache cleared", "<_> <_> <_> server started"],
         ["<_> INFO [main] app cache cleared", "<_> INFO [main] app server started"],
@@ -95,12 +95,12 @@ fn long_lines_are_counted() {
     for tail in ["word ".repeat(1000), "x".repeat(200_000)] {
         let patterns = mine(&[format!("dump 1 of {tail}"), format!("dump 22 of {tail}!")]);
         let [pattern] = patterns.as_slice() else { panic!("{patterns:?}") };
-        assert!(pattern.starts_with("dump <_> of ") && pattern.ends_with(ANY), "{pattern}");
+        assert!(pattern.starts_with("dump <_> of ") && pattern.ends_with(WILDCARD), "{pattern}");
     }
 }
 
 #[test]
-fn many_statements_of_one_layout_are_all_counted() {
+fn counts_clusters_beyond_the_candidate_limit() {
     let words = (1..=2 * MAX_CANDIDATES).map(|length| "a".repeat(length));
     let lines: Vec<String> = words.map(|word| format!("job {word} {word}")).collect();
     assert_eq!(mine(&lines).len(), lines.len());
