@@ -79,7 +79,7 @@ bench-parts: rocksdb ## decoding, codecs, the head and selecting series, each al
 	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
 
 bench-choices: rocksdb ## what the log and the order of series in blocks rest on: entries a second, bytes, reading
-	cargo bench --profile release --locked --package tricord-bench --bench choices
+	cargo bench --profile release --locked --package tricord-bench --bench design_alternatives
 
 bench-promql: rocksdb ## the PromQL engine in memory (ARGS=range/1000/ runs a part, ARGS=--quick all once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)

@@ -1,10 +1,10 @@
 //! Tests of the ruler: recorded series, alert notifications and recovery after a kill.
 
-mod alertmanager;
 mod backfill;
 mod faults;
 mod files;
 mod incidents;
+mod mock_alertmanager;
 mod prometheus_parity;
 mod random;
 mod real_alertmanager;
@@ -17,7 +17,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
-use alertmanager::MockAlertmanager;
+use mock_alertmanager::MockAlertmanager;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 pub(crate) mod apis;
 mod filters;
 mod grpc;
-mod large;
+mod large_traces;
 mod sampling;
 mod search;
 pub(crate) mod span_metrics;

@@ -12,8 +12,8 @@ pub mod logs;
 pub mod otlp;
 pub mod remote_write;
 pub mod remote_write_v2;
-pub(crate) mod sent;
 pub mod text;
+pub(crate) mod wire_labels;
 pub mod zipkin;
 
 use tricord_model::{Batch, Labels, MetricMetadata, SeriesBatch, SeriesData};
@@ -132,6 +132,6 @@ impl DecodeBudget {
 }
 
 #[cfg(test)]
-pub(crate) mod oracle;
+pub(crate) mod differential_tests;
 #[cfg(test)]
 pub(crate) mod tests;

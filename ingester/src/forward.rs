@@ -24,7 +24,7 @@ use crate::limits::RateCharge;
 use crate::metrics::{ErrorKindLabel, IngesterMetrics};
 use crate::outcome::{Rejections, WrittenCounts};
 use crate::route::{BatchRounds, ShardBatch};
-use crate::series::{SeriesQuotas, SeriesUsage};
+use crate::series_quota::{SeriesQuotas, SeriesUsage};
 
 /// Timeout for charging a tenant's cluster-wide rate limit. After it, this ingester enforces the limit
 /// locally.

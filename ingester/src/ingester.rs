@@ -22,7 +22,7 @@ use crate::limits::{self, TenantLimiter};
 use crate::log_rules::LogRules;
 use crate::metrics::IngesterMetrics;
 use crate::outcome::{Rejections, WriteOutcome, WrittenCounts};
-use crate::route::spread::StreamSpreader;
+use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
 use crate::usage::UsageTracker;
 

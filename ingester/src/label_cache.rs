@@ -261,7 +261,7 @@ mod tests {
 
     use super::*;
     use crate::TenantLimits;
-    use crate::decode::oracle::{any_series, in_both_versions};
+    use crate::decode::differential_tests::{any_series, in_both_versions};
     use crate::decode::tests::pb;
     use crate::decode::{DecodeBudget, remote_write, remote_write_v2};
     use crate::route::RoutedRequest;

@@ -28,7 +28,7 @@ mod metrics;
 mod outcome;
 pub mod receive;
 pub mod route;
-mod series;
+mod series_quota;
 mod server;
 #[cfg(test)]
 mod testing;

@@ -5,12 +5,12 @@
 //! protocols; see [`apply`].
 
 mod apply;
+mod dry_run;
 mod file;
 mod mask;
 mod matching;
 mod relabel;
 mod sample;
-mod trial;
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ use self::mask::HashKey;
 use crate::error::Error;
 
 pub(crate) use apply::RuleSink;
+pub use dry_run::DryRunRecord;
 pub use file::KeySource;
-pub use trial::DryRunRecord;
 
 /// Maximum number of rules in a file.
 const MAX_RULES: usize = 250;

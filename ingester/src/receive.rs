@@ -3,20 +3,20 @@
 //! A receiver determines the tenant, reads and decompresses the body, passes it to a decoder, and renders the
 //! outcome in the protocol's response format.
 
-mod arrived;
 mod body;
-mod door;
 mod elasticsearch;
 mod grpc;
 mod journald;
-mod late;
 mod logs;
+mod loki;
+mod not_found;
 mod otlp;
-mod push;
+mod pipeline;
 mod remote_write;
 mod status;
 mod syslog;
 mod text;
+mod throttle_delay;
 mod zipkin;
 
 use std::sync::Arc;
@@ -36,8 +36,8 @@ use crate::error::Error;
 use crate::ingester::Ingester;
 use crate::metrics::{ProtocolLabel, RequestLabels};
 
-pub use door::{is_write_path, not_found};
 pub use grpc::routes as grpc_routes;
+pub use not_found::{is_write_path, not_found};
 pub(crate) use syslog::run_syslog;
 #[doc(hidden)]
 pub use syslog::split_messages;
@@ -64,7 +64,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         // Vector checks this before its first push. It always succeeds: if the process is not ready, writes
         // fail and /health/ready reports the reason.
         .route("/ready", get(async || "ready\n"))
-        .route("/loki/api/v1/push", post(move |request| push::push(for_loki, request)))
+        .route("/loki/api/v1/push", post(move |request| loki::push(for_loki, request)))
         .route("/journald/upload", post(move |request| journald::upload(for_journald, request)))
         .route(elasticsearch::PREFIX, elasticsearch())
         .route(&format!("{}/", elasticsearch::PREFIX), elasticsearch())
@@ -82,7 +82,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .method_not_allowed_fallback(method_not_allowed)
         // Each receiver enforces its own body size limit.
         .layer(DefaultBodyLimit::disable())
-        .layer(from_fn(late::apply_delay));
+        .layer(from_fn(throttle_delay::apply_delay));
     cors.apply(routes)
 }
 
@@ -167,7 +167,7 @@ fn error_response(error: &Error, body: impl IntoResponse) -> Response {
     if let Some(wait) = error.retry_after() {
         response.headers_mut().insert(RETRY_AFTER, retry_after_seconds(wait).into());
     }
-    late::delay_if_rate_limited(&mut response, error);
+    throttle_delay::delay_if_rate_limited(&mut response, error);
     response
 }
 

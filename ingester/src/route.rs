@@ -5,8 +5,8 @@
 
 mod identity;
 mod logs;
-mod receipts;
-pub(crate) mod spread;
+mod span_links;
+pub(crate) mod stream_spreading;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::decode::{DecodedRequest, SeriesSink};
 use crate::limits::check_series_limits;
 use crate::log_rules::LogRules;
 use crate::outcome::Rejections;
-use spread::RequestSpreader;
+use stream_spreading::RequestSpreader;
 
 pub(crate) use identity::RecordIdentity;
 

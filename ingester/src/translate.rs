@@ -5,15 +5,15 @@
 
 mod histogram;
 mod instance;
+mod label_key;
 mod labels;
 mod metrics;
 mod names;
-mod sent;
 mod target;
-mod walk;
+mod walker;
 
 pub use names::{SuffixKind, label_name, metric_name, unit_name};
-pub use walk::translate;
+pub use walker::translate;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

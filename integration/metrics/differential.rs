@@ -12,10 +12,10 @@ mod grammar;
 mod known_differences;
 mod mutate;
 mod query_case;
+mod remote_write;
 mod run;
 mod servers;
 mod shrink;
-mod wire;
 
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::SingleProcess;

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-use super::alertmanager::MockAlertmanager;
+use super::mock_alertmanager::MockAlertmanager;
 use super::{BINARY, TIMEOUT, recent_samples, write_file};
 
 /// Number of series that are written continuously.

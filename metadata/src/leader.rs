@@ -12,8 +12,8 @@ use tricord_wire::proto::metadata::HeartbeatRequest;
 
 use crate::config::Config;
 use crate::placement::{self, ClusterDiskUsage, PlacementInput};
+use crate::process_registry::ProcessRegistry;
 use crate::state::{ClusterState, MetadataCommand, PlacementChange};
-use crate::visitors::ProcessRegistry;
 
 /// Minimum interval between rebalancing moves.
 const MOVE_INTERVAL: Duration = Duration::from_secs(1);

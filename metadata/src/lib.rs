@@ -17,11 +17,11 @@ mod drain;
 mod leader;
 mod metrics;
 pub mod placement;
+mod process_registry;
 mod raft;
-mod rulers;
+mod ruler_leases;
 mod service;
 pub mod state;
-mod visitors;
 
 pub use config::Config;
 pub use raft::check;

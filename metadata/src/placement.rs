@@ -9,8 +9,8 @@
 //! Placement never promotes a joiner to the in-sync set, because only the primary knows when the joiner has
 //! caught up.
 
-mod even;
-mod space;
+mod disk_capacity;
+mod rebalance;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ use tricord_routing::{NodeInfo, ShardConfig};
 
 use crate::state::{ClusterState, MetadataCommand, PlacementChange};
 
-pub use space::ClusterDiskUsage;
-use space::RemainingCapacity;
+pub use disk_capacity::ClusterDiskUsage;
+use disk_capacity::RemainingCapacity;
 
 /// Maximum number of replicas that may catch up on one node concurrently.
 const MAX_JOINING_PER_NODE: usize = 16;
@@ -137,7 +137,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
         }
     }
     if changes.is_empty() && input.calm {
-        changes.extend(even::plan_rebalance(state, input, &loads, &capacity));
+        changes.extend(rebalance::plan_rebalance(state, input, &loads, &capacity));
     }
     changes
 }

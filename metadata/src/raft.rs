@@ -6,9 +6,9 @@
 
 mod disk;
 mod log_store;
-mod machine;
 mod members;
 mod network;
+mod state_machine;
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
@@ -110,7 +110,7 @@ impl RaftGroup {
         };
         let config = Arc::new(config.validate().map_err(Error::internal)?);
         let log = log_store::LogStore::new(disk.clone());
-        let machine = machine::StateMachine::open(disk, states)?;
+        let machine = state_machine::StateMachine::open(disk, states)?;
         let last_contact = network::LastContact::default();
         let peers =
             network::PeerFactory::new(dial, identity.bootstrap.cluster_id.clone(), last_contact.clone());

@@ -1,15 +1,15 @@
 //! A running metadata member: startup, the leader loop, and the RPCs that the other roles call.
 
 mod bootstrap;
-mod calls;
-mod gone;
-mod level;
+mod dead_node;
+mod format_level;
+mod handlers;
+mod identify;
 mod members;
 mod rules;
 mod superseded;
 mod unused;
 mod watch;
-mod who;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -25,7 +25,7 @@ use crate::config::Config;
 use crate::leader::LeaderController;
 use crate::metrics::MemberMetrics;
 use crate::raft::{MetaKey, RaftDb, RaftGroup, RaftTiming};
-use crate::rulers::RulerLeaseManager;
+use crate::ruler_leases::RulerLeaseManager;
 use crate::state::{ClusterState, MetadataCommand};
 
 /// A member is considered unresponsive after this time without a response. The leader contacts it several
@@ -71,7 +71,7 @@ pub struct MetadataMember {
     wake: Notify,
     metrics: MemberMetrics,
     /// The last call from an existing cluster that arrived while this process had no identity.
-    foreign_call: Mutex<Option<who::ForeignClusterCall>>,
+    foreign_call: Mutex<Option<identify::ForeignClusterCall>>,
     started: Instant,
     /// Whether a recovered group has replaced this member's group.
     superseded: AtomicBool,

@@ -6,35 +6,35 @@
 //! and [`ServiceCalls`]. Throughout this module, a `u32` identifies a span by its index in the analyzer's
 //! span list.
 
-mod answer;
+mod anomalies;
 mod calls;
-mod clocks;
-mod cover;
+mod clock_skew;
+mod critical_path;
+mod enclosing_interval;
+mod error_message;
 mod errors;
 mod gaps;
-mod marks;
-mod message;
-mod own_time;
-mod path;
-mod shown;
+mod parent_relation;
+mod report;
+mod self_time;
 mod spans;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod waits;
 
 use tricord_model::SpanRecord;
 use tricord_proxy_engine::Error;
 use tricord_traceql::value::Kind;
 
-use clocks::ClockOffsets;
+use clock_skew::ClockOffsets;
+use parent_relation::ParentRelation;
 use spans::{AnalyzedSpan, DecodedSpans, StringInterner, TraceLink};
 use tree::SpanTree;
-use waits::ParentRelation;
 
-pub use answer::TraceAnalysis;
 pub use calls::ServiceCalls;
-pub use shown::ListLimit;
+pub use report::TraceAnalysis;
+pub use summary::ListLimit;
 
 /// Approximate memory that the analysis needs per span, in addition to the stored span.
 pub const BYTES_PER_SPAN: u64 = 512;
@@ -78,18 +78,18 @@ impl<'a> TraceAnalyzer<'a> {
         let mut tree = SpanTree::new(&mut spans, &heads);
         let mut offsets = ClockOffsets::default();
         if spans.len() > records.len() {
-            offsets = clocks::estimate_offsets(&spans, &tree);
+            offsets = clock_skew::estimate_offsets(&spans, &tree);
             let mut aligned = spans.clone();
-            clocks::correct_skew(&mut aligned, &tree, &offsets);
+            clock_skew::correct_skew(&mut aligned, &tree, &offsets);
             tree = tree.with_lost_spans_attached(&aligned);
         }
-        clocks::correct_skew(&mut spans, &tree, &offsets);
-        let relations = waits::classify_spans(&spans, &tree);
+        clock_skew::correct_skew(&mut spans, &tree, &offsets);
+        let relations = parent_relation::classify_spans(&spans, &tree);
         let start_ns = spans.iter().map(|span| span.start_ns).min().unwrap_or(0);
         let self_times_ns = Vec::new();
         let mut analyzer =
             Self { records, spans, strings, links, epoch_ns, start_ns, tree, relations, self_times_ns };
-        analyzer.self_times_ns = own_time::compute_self_times(&analyzer);
+        analyzer.self_times_ns = self_time::compute_self_times(&analyzer);
         Ok(analyzer)
     }
 

@@ -10,6 +10,7 @@ mod form;
 mod grpc;
 mod jaeger;
 mod loki;
+mod middleware;
 mod otlp;
 pub mod params;
 mod pin;
@@ -17,7 +18,6 @@ mod prometheus;
 mod reply;
 mod response;
 mod rules;
-mod serving;
 mod session;
 mod tempo;
 mod traces;
@@ -67,7 +67,7 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .merge(ui::routes())
         .with_state(proxy.clone())
         .method_not_allowed_fallback(fallback::method_not_allowed);
-    let routes = serving::with_middleware(
+    let routes = middleware::with_middleware(
         routes,
         proxy.scheduler().clone(),
         proxy.config().cors().layer(),

@@ -21,8 +21,8 @@ use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::series_reader::SeriesReader;
 use tricord_proxy_engine::{Error, TenantSet};
 
-use crate::outgoing::{self, PERMIT_RELEASE_DELAY};
 use crate::panics::guard_task;
+use crate::response_body::{self, PERMIT_RELEASE_DELAY};
 use crate::state::Proxy;
 use frames::FrameEncoder;
 use wire::{ReadSelection, pb};
@@ -159,7 +159,7 @@ pub(crate) async fn samples_body(proxy: &Proxy, request: ReadRequest) -> Result<
     let mut session = RemoteReadSession::start(proxy, request).await?;
     let result = encode_all_samples(&mut session).await;
     session.record_outcome(result.as_ref().map(|_| ()));
-    outgoing::build_body(outgoing::bytes_writer(result?), session.reader.resources)
+    response_body::build_body(response_body::bytes_writer(result?), session.reader.resources)
 }
 
 async fn encode_all_samples(session: &mut RemoteReadSession) -> Result<Vec<u8>, Error> {

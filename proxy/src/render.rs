@@ -6,7 +6,7 @@ mod histogram;
 mod json;
 mod number;
 mod result;
-mod stamps;
+mod timestamps;
 mod value;
 
 pub use explain::{ExplainOutput, SubplanExplainOutput, render_promql_plan, render_subplans};

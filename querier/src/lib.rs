@@ -15,23 +15,23 @@
 
 mod check;
 mod config;
-mod door;
 mod error;
 mod execution;
-mod maintain;
+mod maintenance;
 mod metrics;
 mod node;
 mod replica;
 mod sampling;
 mod service;
 mod span_metrics;
+mod startup_gate;
 mod write;
 
 pub use check::check;
 pub use config::{Config, Fsync};
-pub use door::StartupGate;
 pub use error::Error;
 pub use node::{Querier, QuerierDeps, run, start, start_with_gate};
 pub use sampling::{TraceRule, TraceRules};
 pub use span_metrics::{Histograms, SpanMetricsConfig};
+pub use startup_gate::StartupGate;
 pub use tricord_storage::{CheckFinding, CheckProgress, CheckReport, CheckStats};

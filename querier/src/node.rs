@@ -18,15 +18,15 @@ use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, Shutdown
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::config::Config;
-use crate::door::StartupGate;
 use crate::error::Error;
 use crate::execution::FragmentExecutor;
-use crate::maintain::{MaintenanceThreads, replay_progress_logger};
+use crate::maintenance::{MaintenanceThreads, replay_progress_logger};
 use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
 use crate::sampling::{self, TraceRules};
 use crate::service::QuerierService;
 use crate::span_metrics;
+use crate::startup_gate::StartupGate;
 use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 

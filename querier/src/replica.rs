@@ -8,21 +8,21 @@
 mod backup;
 mod chunks;
 mod configure;
-mod floor;
 mod formats;
 mod handle;
 mod heartbeat;
+mod min_map_version;
 mod propose;
-mod readable;
+mod read_lease;
 mod receive;
-mod renew;
+mod recovery_state;
 mod restore;
+mod resync;
 mod send;
 mod snapshot;
 mod tenants;
 #[cfg(test)]
 mod tests;
-mod witness;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -40,12 +40,12 @@ use tricord_runtime::{ByteThrottle, LogLimiter, Shutdown};
 use tricord_wire::{Error, ErrorKind};
 
 pub(crate) use handle::{AckPosition, ReplicaHandle};
+pub(crate) use recovery_state::{RecoveryClaim, read_map};
 pub(crate) use tenants::TenantSeriesCache;
-pub(crate) use witness::{RecoveryClaim, read_map};
 
 use crate::metrics::QuerierMetrics;
-use floor::MinMapVersion;
 use handle::ReplicaState;
+use min_map_version::MinMapVersion;
 use send::PeerState;
 use tricord_storage::{self as storage, Store};
 

@@ -1,7 +1,7 @@
 //! The write path on a shard's primary. A write is validated and appended to the WAL under the shard's
 //! `append_lock`, and is acknowledged when every in-sync replica has stored it.
 
-mod forget;
+mod evict_idle;
 mod sampling;
 mod span_periods;
 

@@ -2,8 +2,8 @@
 //! and change rule groups.
 
 mod configuration;
-mod elsewhere;
 mod graph;
+mod peers;
 mod state;
 
 use std::collections::BTreeSet;

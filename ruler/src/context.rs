@@ -10,11 +10,11 @@ use tricord_alertmanager::AlertSender;
 use tricord_model::HumanDuration;
 use tricord_rules::EvaluationSettings;
 
+use crate::backend::{QueryBackend, SampleWriter};
 use crate::config::Config;
+use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
 use crate::metrics::RulerMetrics;
-use crate::outside::{QueryBackend, SampleWriter};
-use crate::seen::{GroupStatus, GroupStatusCell};
 
 /// How long rule queries fail immediately after one found data unavailable. Each attempt takes seconds, which
 /// would delay resending alerts.

@@ -22,8 +22,8 @@ use tricord_alertmanager::Notification;
 use tricord_model::Tenant;
 use tricord_rules::{EvaluationSettings, GroupState};
 
+use crate::evaluation::GroupEvaluator;
 use crate::incidents::{Incident, ServiceGraph, ServiceId};
-use crate::round::GroupEvaluator;
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
 use hints::{HintRequest, ServiceHints};

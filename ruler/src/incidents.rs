@@ -6,7 +6,7 @@
 //! until it reaches a service whose own dependencies are healthy. Healthy calls are never followed, so a
 //! healthy shared dependency does not merge unrelated incidents.
 
-mod place;
+mod service_id;
 #[cfg(test)]
 mod tests;
 
@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use tricord_model::Labels;
 
-use place::qualified_name;
-pub(crate) use place::{ServiceId, environment_from_labels};
+use service_id::qualified_name;
+pub(crate) use service_id::{ServiceId, environment_from_labels};
 
 const ALERT_NAME_LABEL: &str = "alertname";
 /// The error ratio at which calls count as failing. Lower ratios are background noise.

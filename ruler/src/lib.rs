@@ -14,19 +14,19 @@
 //! [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and rule files.
 
 mod api;
+mod backend;
 mod config;
 mod context;
 mod enrichment;
+mod evaluation;
+mod group_status;
 mod group_store;
 mod groups;
 mod incidents;
 mod metrics;
-mod outside;
 mod recover;
-mod round;
 mod rule_files;
 mod runner;
-mod seen;
 #[cfg(test)]
 mod tests;
 
@@ -41,11 +41,11 @@ use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
 pub use api::ApiFlavor;
+pub use backend::{BackendError, QueryBackend, SampleWriter, TraceMatch};
 pub use config::{Config, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use group_store::ClusterGroupStore;
 pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
-pub use outside::{BackendError, QueryBackend, SampleWriter, TraceMatch};
 pub use rule_files::parse_rule_files;
 
 use context::RulerContext;

@@ -9,8 +9,8 @@ use tricord_rules::{
     EvaluationSettings, GroupSchedule, GroupState, QueryLanguage, RuleExpression, RuleGroup,
 };
 
-use crate::outside::BackendError;
-use crate::round::{GroupEvaluator, completed_series};
+use crate::backend::BackendError;
+use crate::evaluation::{GroupEvaluator, completed_series};
 
 /// Minimum lookback for completed evaluations, so that alert state is recovered even if `rules.catch_up` is
 /// short.

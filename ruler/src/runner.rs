@@ -13,14 +13,14 @@ use tricord_rules::{
 };
 use tricord_runtime::{Shutdown, now_ms};
 
+use crate::backend::BackendError;
 use crate::context::RulerContext;
 use crate::enrichment::{AlertEnricher, IncidentAssignments};
+use crate::evaluation::{EvaluationProgress, GroupEvaluator};
+use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell};
 use crate::groups::GroupKey;
 use crate::metrics::GroupMetrics;
-use crate::outside::BackendError;
 use crate::recover::RecoveredGroup;
-use crate::round::{EvaluationProgress, GroupEvaluator};
-use crate::seen::{EvaluationStats, GroupStatus, GroupStatusCell};
 
 /// Maximum number of missed evaluations that one range query covers.
 const MAX_CATCH_UP_BATCH: usize = 100;

@@ -15,8 +15,8 @@ use tricord_runtime::now_ms;
 
 use super::*;
 use crate::enrichment::IncidentAssignments;
+use crate::evaluation::{COMPLETED_METRIC, EvaluationProgress, GroupEvaluator};
 use crate::metrics::GroupMetrics;
-use crate::round::{COMPLETED_METRIC, EvaluationProgress, GroupEvaluator};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use data::{DATA_SETS, LogGenerator, LogRecord};
 use rustix::time::{ClockId, clock_gettime};
 use tricord_model::{LogRow, LogsChunk, LogsWriter};
-use tricord_storage::events::{
+use tricord_storage::log_block::{
     BlockHeader, BloomFilter, EncodedLogBlock, FilterProbe, LogBlockWriter, RowTimes, for_each_row,
 };
 

@@ -4,15 +4,15 @@
 pub(crate) mod build;
 mod check;
 mod json;
-mod repair;
 mod schema;
 mod traces;
+mod utf8_repair;
 
 pub use check::validate_request;
 pub use json::to_protobuf;
-pub(crate) use repair::repair_json_utf8;
-pub use repair::repair_protobuf_utf8;
 pub use traces::decode as decode_traces;
+pub(crate) use utf8_repair::repair_json_utf8;
+pub use utf8_repair::repair_protobuf_utf8;
 
 /// The signal that an OTLP request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -7,7 +7,7 @@ use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, SampleVal
 
 use super::labels::{build_labels, display_labels, normalize_series_labels};
 use super::remote_write::{SeriesBuffers, decode_sample};
-use super::sent::{labels_equal, push_label};
+use super::wire_labels::{labels_equal, push_label};
 use super::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 

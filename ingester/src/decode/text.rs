@@ -2,7 +2,7 @@
 //! others are kept.
 
 mod cursor;
-mod saved;
+mod file_encoding;
 
 use cursor::{LineCursor, NameKind, parse_seconds_as_ms, parse_value, unescape};
 use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, Sample, SeriesBatch};
@@ -37,7 +37,7 @@ pub fn decode(
     options: &TextOptions,
     budget: &mut DecodeBudget,
 ) -> Result<DecodedRequest, Error> {
-    let text = saved::to_utf8(bytes, budget)?;
+    let text = file_encoding::to_utf8(bytes, budget)?;
     let bytes = text.as_ref();
     let openmetrics = options.openmetrics || bytes.trim_ascii_end().ends_with(b"# EOF");
     let mut parser =
@@ -48,7 +48,7 @@ pub fn decode(
         tricord_runtime::fair_scheduler::maybe_yield();
         budget.charge(line.len())?;
         let parsed = match std::str::from_utf8(line) {
-            Ok(text) => parser.parse_line(saved::trim_line(text), budget)?,
+            Ok(text) => parser.parse_line(file_encoding::trim_line(text), budget)?,
             Err(_) => Err("not valid UTF-8".to_owned()),
         };
         let rejected = &mut parser.decoded.rejected;

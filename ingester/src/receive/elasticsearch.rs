@@ -13,8 +13,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::arrived::{self, RoutingContext};
 use super::otlp::parse_content_encoding;
+use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, body, error_response, header_value, logs, tenant_from_headers};
 use crate::decode::logs::bulk::{FieldMapping, ItemResults, decode};
 use crate::error::Error;
@@ -127,7 +127,7 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
         *shared_items.lock() = items;
         Ok(size)
     };
-    let outcome = arrived::write(metrics_guard, &tenant, cost, reservation, decode).await?;
+    let outcome = pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await?;
     let response_body = items.lock().to_response_body(outcome.rejected.accepted_logs.as_ref());
     Ok(response_body)
 }

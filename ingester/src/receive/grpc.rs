@@ -21,7 +21,7 @@ use tonic::service::Routes;
 use super::body::{self, ContentEncoding};
 use super::otlp::write;
 use super::status::{self, OtlpEncoding};
-use super::{RequestMetricsGuard, header_value, late, tenant_from_headers};
+use super::{RequestMetricsGuard, header_value, tenant_from_headers, throttle_delay};
 use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
@@ -47,7 +47,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
         )
         .route("/opentelemetry.proto.collector.trace.v1.TraceService/Export", service(OtlpSignal::Traces))
         .route("/opentelemetry.proto.collector.logs.v1.LogsService/Export", service(OtlpSignal::Logs));
-    *routes.axum_router_mut() = router.layer(from_fn(late::apply_delay));
+    *routes.axum_router_mut() = router.layer(from_fn(throttle_delay::apply_delay));
     routes
 }
 
@@ -77,7 +77,7 @@ async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -
             metrics_guard.record_code((error.grpc_code() as i32).to_string());
             let mut response = status::to_grpc_status(&error).into_http::<Body>();
             set_accept_encoding(response.headers_mut());
-            late::delay_if_rate_limited(&mut response, &error);
+            throttle_delay::delay_if_rate_limited(&mut response, &error);
             response
         }
     }

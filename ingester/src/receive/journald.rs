@@ -18,7 +18,7 @@ use http_body_util::BodyExt;
 use tokio::time::Instant;
 use tricord_model::Tenant;
 
-use super::arrived::{self, RoutingContext};
+use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, header_value, logs, tenant_from_headers};
 use crate::decode::logs::journald::{JournalReader, MAX_BATCH_BYTES, decode};
 use crate::error::Error;
@@ -187,5 +187,5 @@ async fn try_write_batch(
         })?;
         Ok(size)
     };
-    arrived::write(metrics_guard, tenant, size, reservation, decode).await
+    pipeline::write(metrics_guard, tenant, size, reservation, decode).await
 }

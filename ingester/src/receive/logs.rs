@@ -3,8 +3,8 @@
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
-use super::arrived::RoutingContext;
 use super::error_response;
+use super::pipeline::RoutingContext;
 use crate::decode::logs::RecordCollector;
 use crate::error::Error;
 use crate::in_flight::InFlightReservation;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_model::Tenant;
 
-use super::arrived::{self, RoutingContext};
 use super::body::{self, ContentEncoding};
+use super::pipeline::{self, RoutingContext};
 use super::status::{self, OtlpEncoding};
 use super::{RequestMetricsGuard, header_value, tenant_from_headers};
 use crate::decode::DecodeBudget;
@@ -161,7 +161,7 @@ async fn write_unmodified(
         decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing)?;
         Ok(size)
     };
-    arrived::write(metrics_guard, tenant, cost, reservation, decode).await
+    pipeline::write(metrics_guard, tenant, cost, reservation, decode).await
 }
 
 /// Decodes and routes a protobuf request, and reserves memory for the result.

@@ -7,8 +7,8 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
 
-use super::arrived::{self, RoutingContext};
 use super::body;
+use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
 use crate::decode::{DecodeBudget, remote_write, remote_write_v2};
 use crate::error::Error;
@@ -92,7 +92,7 @@ async fn ingest(
             Ok(body.len())
         })
     };
-    arrived::write(metrics_guard, &tenant, cost, reservation, decode).await
+    pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await
 }
 
 /// Checks that the content encoding is Snappy, the only one that remote write supports. A missing header also

@@ -19,7 +19,7 @@ use tricord_model::Tenant;
 use tricord_runtime::{LogLimiter, Shutdown, now_ms};
 
 use self::frames::SyslogFrame;
-use super::arrived::{self, RoutingContext};
+use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, logs, writable_tenant};
 use crate::decode::logs::syslog::{MessageContext, SyslogDecoder};
 use crate::error::Error;
@@ -360,7 +360,7 @@ async fn write_batch(
         })?;
         Ok(size)
     };
-    let result = arrived::write(&metrics_guard, tenant, size, reservation, decode).await;
+    let result = pipeline::write(&metrics_guard, tenant, size, reservation, decode).await;
     metrics_guard.record_code(if result.is_ok() { "ok" } else { "error" }.to_owned());
     result
 }

@@ -20,7 +20,7 @@ use crate::decode::tests::{float_sample, integer_histogram, labels, pb, symbols}
 use crate::testing::{IngesterFixture, InjectedFault, setup};
 
 mod logs;
-mod refusals;
+mod rejections;
 mod sockets;
 mod zipkin;
 

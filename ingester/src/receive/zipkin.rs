@@ -8,9 +8,9 @@ use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tricord_runtime::now_ms;
 
-use super::arrived::{self, RoutingContext};
 use super::body::{self, ContentEncoding};
 use super::otlp::parse_content_encoding;
+use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
 use crate::decode::DecodeBudget;
 use crate::decode::zipkin::{decode_json, decode_protobuf};
@@ -68,5 +68,5 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
         routing.router.add_decoded(decoded);
         Ok(body.len())
     };
-    arrived::write(metrics_guard, &tenant, cost, reservation, decode).await
+    pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await
 }

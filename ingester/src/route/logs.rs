@@ -5,7 +5,7 @@ use tricord_model::codec::Writer;
 use tricord_model::{LogRow, LogsWriter, ShardId};
 use tricord_runtime::since_epoch;
 
-use super::spread::time_slice;
+use super::stream_spreading::time_slice;
 use super::{RecordIdentity, ShardRouter};
 use crate::config::TenantLimits;
 use crate::decode::labels::truncate_for_message;

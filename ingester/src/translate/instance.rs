@@ -105,7 +105,7 @@ mod tests {
     use opentelemetry_proto::tonic::common::v1::any_value::Value;
 
     use super::*;
-    use crate::decode::sent::push_label;
+    use crate::decode::wire_labels::push_label;
 
     /// Derives the instance from space-separated `key=value` pairs.
     fn instance(pairs: &str) -> String {

@@ -11,7 +11,7 @@ use tricord_model::{Labels, METRIC_NAME};
 use super::{TranslationStrategy, label_name};
 use crate::decode::json::format_float;
 use crate::decode::labels::{normalize_labels, truncate_for_message};
-use crate::decode::sent::push_label;
+use crate::decode::wire_labels::push_label;
 
 /// A label set without a metric name, sorted by name and with unique names. Strings that need no conversion
 /// are borrowed from the request.

@@ -18,7 +18,7 @@ use super::labels::{LabelPairs, attribute_to_string, scope_labels};
 use super::target::{ResourceTarget, TARGET_INFO};
 use super::{SuffixKind, TranslationConfig, histogram, metric_name, unit_name};
 use crate::decode::labels::truncate_for_message;
-use crate::decode::sent::labels_equal;
+use crate::decode::wire_labels::labels_equal;
 use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 

@@ -9,7 +9,7 @@ use super::instance::derive_instance;
 use super::labels::{LabelPairs, attribute_to_string, invalid_key_reason};
 use super::{TranslationConfig, label_name};
 use crate::decode::SeriesSink;
-use crate::decode::sent::push_label;
+use crate::decode::wire_labels::push_label;
 
 /// The resource attributes from which `job` and `instance` are derived.
 const IDENTIFYING_ATTRIBUTES: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];

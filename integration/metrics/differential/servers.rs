@@ -11,7 +11,7 @@ use tricord_testkit::{TestClient, TestProcess, free_ports};
 
 use super::compare::QueryOutcome;
 use super::data::DataSet;
-use super::wire::encode_write_request;
+use super::remote_write::encode_write_request;
 
 /// Evaluation time of a query, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]

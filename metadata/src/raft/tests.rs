@@ -8,7 +8,7 @@ use openraft::{RaftSnapshotBuilder, StorageError, Vote};
 use tempfile::TempDir;
 
 use super::log_store::LogStore;
-use super::machine::StateMachine;
+use super::state_machine::StateMachine;
 use super::*;
 use crate::state::BootstrapParams;
 

@@ -10,7 +10,7 @@ use tricord_wire::proto::metadata::{InitRequest, RaftRequest};
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
-use super::who::{PeerIdentity, unreachable_error};
+use super::identify::{PeerIdentity, unreachable_error};
 use crate::config::validate_bootstrap;
 use crate::raft::{MemberIdentity, MetaKey, RaftGroup};
 use crate::state::{BootstrapParams, RecoveryParams};

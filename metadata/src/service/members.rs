@@ -5,7 +5,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
-use super::who::PeerIdentity;
+use super::identify::PeerIdentity;
 use crate::raft::{MemberIdentity, RaftGroup};
 use crate::state::{CommandReply, MetadataCommand};
 

@@ -17,13 +17,13 @@
 mod clock;
 mod disk;
 mod faults;
-mod ledger;
+mod invariants;
 mod metadata;
 mod mutation;
 mod network;
 mod node;
-mod renew;
 mod replica;
+mod resync;
 mod world;
 
 use std::ops::Range;

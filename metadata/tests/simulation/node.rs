@@ -14,7 +14,7 @@ use tricord_replication::{
 
 use crate::clock::SimClock;
 use crate::disk::SimDisk;
-use crate::ledger::ReplicaEvent;
+use crate::invariants::ReplicaEvent;
 use crate::mutation::ProtocolMutation;
 use crate::network::{AcceptedHeartbeat, HeartbeatPart, METADATA, SimMessage, SimShardMap};
 use crate::replica::{SimReplica, timing};

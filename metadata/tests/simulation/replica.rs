@@ -12,7 +12,7 @@ use tricord_replication::{
 };
 
 use crate::disk::{SimDisk, WalEntry};
-use crate::ledger::ReplicaEvent;
+use crate::invariants::ReplicaEvent;
 use crate::mutation::ProtocolMutation;
 use crate::network::{METADATA, SimMessage};
 use crate::node::StepContext;

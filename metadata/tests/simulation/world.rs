@@ -10,7 +10,7 @@ use tricord_model::{NodeId, Seq, ShardId};
 use tricord_routing::ShardConfig;
 
 use crate::faults::{FaultKind, FaultSchedule};
-use crate::ledger::InvariantChecker;
+use crate::invariants::InvariantChecker;
 use crate::metadata::SimMetadata;
 use crate::mutation::ProtocolMutation;
 use crate::network::{METADATA, NetworkFaults, SimMessage, SimNetwork};
@@ -414,8 +414,8 @@ impl SimCluster {
         Ok(())
     }
 
-    fn record_event(&mut self, id: NodeId, event: crate::ledger::ReplicaEvent) -> Result<(), String> {
-        use crate::ledger::ReplicaEvent;
+    fn record_event(&mut self, id: NodeId, event: crate::invariants::ReplicaEvent) -> Result<(), String> {
+        use crate::invariants::ReplicaEvent;
         let (ReplicaEvent::Committed(shard, _) | ReplicaEvent::Acknowledged(shard, ..)) = event;
         let disk = self.nodes.get(&id).and_then(|node| node.disks.get(&shard)).cloned();
         let Some(disk) = disk else { return Ok(()) };

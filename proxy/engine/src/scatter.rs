@@ -6,7 +6,7 @@ mod call;
 mod hedge;
 mod local;
 mod missing;
-mod progress;
+mod retry;
 mod stale_reads;
 
 use std::num::NonZeroUsize;
@@ -29,7 +29,7 @@ use crate::metrics::EngineMetrics;
 use crate::plan::target::ScrapeTarget;
 use crate::resources::QueryResources;
 use call::NodeResponse;
-use progress::RetryState;
+use retry::RetryState;
 
 pub use assign::ReplicaSelection;
 pub(crate) use missing::format_shards;

@@ -8,8 +8,8 @@ use serde::Serialize;
 use tricord_traceql::value::Kind;
 
 use super::TraceAnalyzer;
-use super::shown::{ListLimit, SharedStr, TraceOverview};
 use super::spans::StringId;
+use super::summary::{ListLimit, SharedStr, TraceOverview};
 
 /// The kind of a call between services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,10 +8,10 @@ use serde::Serialize;
 use tricord_proxy_engine::Error;
 
 use super::TraceAnalyzer;
-use super::message::SpanErrorMessage;
-use super::shown::{ListLimit, SpanSummary};
+use super::error_message::SpanErrorMessage;
+use super::parent_relation::ParentRelation;
 use super::spans::StringId;
-use super::waits::ParentRelation;
+use super::summary::{ListLimit, SpanSummary};
 
 /// The failed spans of a trace, by index.
 #[derive(Debug, Default)]

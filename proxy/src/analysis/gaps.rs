@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::TraceAnalyzer;
 use super::calls::{CallGap, collect_calls, group_calls};
-use super::shown::{ListLimit, SharedStr};
+use super::summary::{ListLimit, SharedStr};
 
 /// The gaps of all calls between two services.
 #[derive(Debug, Serialize)]

@@ -405,7 +405,7 @@ fn analyzes_huge_traces_of_any_shape() {
     ] {
         let analyzer = TraceAnalyzer::new(&records).unwrap();
         assert_eq!(analyzer.spans.len(), all + lost);
-        assert_eq!(path::find_critical_path(&analyzer).len(), steps);
+        assert_eq!(critical_path::find_critical_path(&analyzer).len(), steps);
         let text = to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100)).unwrap()).to_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
     }
@@ -438,7 +438,7 @@ proptest! {
         let mut order = analyzer.tree.order.clone();
         order.sort_unstable();
         prop_assert_eq!(order, (0..analyzer.spans.len() as u32).collect::<Vec<_>>());
-        let steps = path::find_critical_path(&analyzer);
+        let steps = critical_path::find_critical_path(&analyzer);
         let main = &analyzer.spans[analyzer.tree.roots[0] as usize];
         prop_assert_eq!(steps.iter().map(|step| step.self_ns).sum::<i64>(), main.duration_ns());
         prop_assert!(steps.iter().all(|step| step.self_ns >= 0));

@@ -11,7 +11,7 @@ use tricord_traceql::spans::{
 };
 use tricord_traceql::value::Kind;
 
-use super::cover::{TimeInterval, find_shortest_enclosing};
+use super::enclosing_interval::{TimeInterval, find_shortest_enclosing};
 use super::spans::AnalyzedSpan;
 
 /// Maximum number of client spans that are considered as the parent of one lost span.

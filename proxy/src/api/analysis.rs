@@ -9,7 +9,7 @@ use super::context::RequestContext;
 use super::reply::{ErrorReply, JsonReply};
 use super::traces::parse_trace_id;
 use crate::analysis::{BYTES_PER_SPAN, ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer};
-use crate::outgoing::bytes_writer;
+use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
 /// Default number of entries per list.

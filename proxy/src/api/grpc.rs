@@ -28,8 +28,8 @@ use tricord_proxy_engine::{Error, ErrorKind};
 use super::context::RequestContext;
 use super::fallback::not_found_response;
 use super::reply::{set_missing_shard_headers, set_missing_spans_header};
-use crate::outgoing::WRITE_TIMEOUT;
 use crate::panics::guard_task;
+use crate::response_body::WRITE_TIMEOUT;
 use crate::state::Proxy;
 
 /// Large responses are split into messages of about this size.

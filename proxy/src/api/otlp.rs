@@ -15,7 +15,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
 use super::traces::MISSING_SERVICE_NAME;
-use crate::outgoing::BodyWriter;
+use crate::response_body::BodyWriter;
 use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
 
 /// The envelope around a trace in a response.

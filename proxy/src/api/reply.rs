@@ -10,8 +10,8 @@ use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::{MissingShard, describe_missing, format_shard_ranges};
 
 use crate::http_status::HttpStatus;
-use crate::outgoing::{self, BodyWriter, bytes_writer, chain};
 use crate::render::{SuccessEnvelope, error_envelope};
+use crate::response_body::{self, BodyWriter, bytes_writer, chain};
 
 /// Lists the shards that are missing from a response.
 const MISSING_SHARDS_HEADER: &str = "x-tricord-missing-shards";
@@ -134,7 +134,7 @@ impl IntoResponse for JsonReply {
         let envelope = SuccessEnvelope { warnings: self.annotations.warnings, infos: self.annotations.infos };
         let prefix = if self.is_bare { &b""[..] } else { SuccessEnvelope::PREFIX };
         let writer = chain(bytes_writer(prefix.to_vec()), chain(self.data, bytes_writer(envelope.suffix())));
-        let body = match outgoing::build_body(writer, self.resources) {
+        let body = match response_body::build_body(writer, self.resources) {
             Ok(body) => body,
             Err(error) => return error_response(&error),
         };

@@ -6,7 +6,7 @@ use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::MissingShard;
 
 use super::reply::{error_response, set_missing_shard_headers, set_missing_spans_header};
-use crate::outgoing::{self, BodyWriter, bytes_writer};
+use crate::response_body::{self, BodyWriter, bytes_writer};
 
 /// A successful response without the Prometheus envelope.
 pub(super) struct ApiResponse {
@@ -56,7 +56,7 @@ impl ApiResponse {
 
 impl IntoResponse for ApiResponse {
     fn into_response(self) -> Response {
-        let body = match outgoing::build_body(self.body, self.resources) {
+        let body = match response_body::build_body(self.body, self.resources) {
             Ok(body) => body,
             Err(error) => return error_response(&error),
         };

@@ -2,8 +2,8 @@
 //! drawing.
 
 mod logs;
-mod parts;
 mod spans;
+mod subplans;
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,7 @@ use tricord_proxy_engine::promql::{QueryResult, QueryTimings, SubplanReport};
 use tricord_proxy_engine::scatter::CallReport;
 use tricord_view::format_count;
 
-pub use parts::{SubplanExplainOutput, render_subplans};
+pub use subplans::{SubplanExplainOutput, render_subplans};
 
 /// The plan of a PromQL query, with its result if it was run.
 #[derive(Clone, Copy, Debug)]

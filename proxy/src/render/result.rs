@@ -10,7 +10,7 @@ use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 use super::histogram::write_histogram;
 use super::json::write_string;
 use super::number::{write_float, write_timestamp};
-use super::stamps::FormattedTimestamps;
+use super::timestamps::FormattedTimestamps;
 use super::value::write_labels;
 
 /// Maximum size of a part. The last value in a part may extend past it.

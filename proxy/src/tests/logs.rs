@@ -1,5 +1,6 @@
 //! Tests of the Loki API, and the fixtures that they share.
 
+mod errors;
 mod explain;
 mod export;
 mod fields;
@@ -8,7 +9,6 @@ mod lists;
 mod node;
 mod queries;
 mod tail;
-mod trouble;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};

@@ -6,10 +6,10 @@ use axum::http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tricord_model::{Labels, Sample, SeriesPoints};
 
-use super::answers::{FAILING_QUERIES, QUERIES};
 use super::cluster::{FakeCluster, MemoryStorage, example_series, url_encode};
 use super::logs;
 use super::logs::TestStream;
+use super::shard_equivalence::{FAILING_QUERIES, QUERIES};
 use crate::Config;
 
 const TENANT_LABEL: &str = "__tenant_id__";

@@ -17,7 +17,7 @@ use tricord_logql::pipeline::{self, Pipeline, RequiredLabels, TextUsage};
 use tricord_model::Labels;
 use tricord_series::StepGrid;
 use tricord_storage::StoreReader;
-use tricord_storage::events::{FilterProbe, LineFilters, MINUTE_NS};
+use tricord_storage::log_block::{FilterProbe, LineFilters, MINUTE_NS};
 use tricord_storage::logs::{LogsQuery, RequiredStrings, StreamCounts};
 use tricord_wire::ErrorKind;
 

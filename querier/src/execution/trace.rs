@@ -10,7 +10,7 @@ mod records;
 mod rollup;
 pub(crate) mod sample;
 mod search;
-mod span_source;
+mod span_reader;
 #[cfg(test)]
 mod tests;
 mod traceql;

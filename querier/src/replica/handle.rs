@@ -11,7 +11,7 @@ use tricord_replication::{EpochLookup, ReplicaAction, ReplicaConfig, ShardStateM
 
 use tricord_storage::{Store, WalEntry};
 
-use super::readable::ReadLease;
+use super::read_lease::ReadLease;
 
 /// Size limit for the entries that a shard buffers for sending. Older entries are read from the WAL. Entries
 /// that are not durable yet are never evicted; the memory budget for in-flight writes limits their size.

@@ -2,8 +2,8 @@
 //! controls the shard map.
 
 mod backup;
-mod damage;
-mod older;
+mod corruption;
+mod mixed_versions;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::recovery::guard;
-use crate::recovery::manifest_copy::Ledger;
+use crate::recovery::ledger::Ledger;
+use crate::recovery::safe_open;
 use crate::{Error, StoreConfig, durable, wal};
 
 /// The format version that this release writes.
@@ -73,7 +73,7 @@ pub(crate) fn upgrade(config: &StoreConfig, version: u32) -> Result<(), Error> {
 /// Returns whether the directory has never held a store: it has no database, no WAL, and no ledger that lists
 /// shards.
 fn is_new(dir: &Path) -> Result<bool, Error> {
-    if guard::directory(dir).join("CURRENT").exists() {
+    if safe_open::directory(dir).join("CURRENT").exists() {
         return Ok(false);
     }
     let wal_dir = wal::directory(dir);

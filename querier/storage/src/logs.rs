@@ -8,15 +8,15 @@
 mod check;
 mod compact;
 mod counts;
+mod dedup;
 mod deletes;
 mod disk;
 mod entry;
 mod flush;
-mod minutes;
-pub(crate) mod past;
+mod minute_counts;
+mod prune;
 mod reader;
-mod repeats;
-mod sift;
+pub(crate) mod retention;
 mod table;
 mod visit;
 
@@ -28,12 +28,12 @@ use crate::recovery::check::{CheckStats, StoredTenant};
 use crate::signal::{SignalStorage, SignalTables};
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
+pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
 pub(crate) use deletes::LogDeleteFilter;
-pub use past::parse_retention_selector;
 pub use reader::{
     LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts, shard_from_order,
 };
-pub(crate) use repeats::{DedupWindow, TenantDedupWindow};
+pub use retention::parse_retention_selector;
 pub(crate) use table::LogTable;
 
 /// The storage operations for the logs signal.

@@ -9,9 +9,9 @@ use tricord_rocks::RocksDb;
 use crate::config::{ReplayProgress, StoreConfig};
 use crate::error::Error;
 use crate::format;
-use crate::recovery::manifest_copy::{self, Ledger};
+use crate::recovery::ledger::{self, Ledger};
 use crate::recovery::restore::restore;
-use crate::recovery::{guard, lost_files};
+use crate::recovery::{lost_files, safe_open};
 use crate::store::Store;
 use crate::store_core::{ShardApplier, StoreCore};
 use crate::wal::files::{OsFileSystem, WalFileSystem};
@@ -69,7 +69,7 @@ impl Store {
             .map_err(|error| Error::io("create directory", &config.dir, &error))?;
         let format = format::check_or_initialize(&config)?;
         let (ledger, is_ledger_intact) = read_ledger(&config, format)?;
-        let (rocks, lost) = guard::open(&config, &ledger)?;
+        let (rocks, lost) = safe_open::open(&config, &ledger)?;
         let classes =
             RetentionClasses::open(&config.dir, &config.retention, || uses_classes(&rocks, &ledger))?;
         let core = Arc::new(StoreCore::new(config, rocks, classes));
@@ -138,7 +138,7 @@ fn uses_classes(rocks: &RocksDb, ledger: &Ledger) -> Result<bool, Error> {
 /// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data
 /// on that start.
 fn read_ledger(config: &StoreConfig, format: u32) -> Result<(Ledger, bool), Error> {
-    let path = config.dir.join(manifest_copy::LEDGER_FILE);
+    let path = config.dir.join(ledger::LEDGER_FILE);
     if format < format::LEDGER_SINCE {
         // This format has no ledger, so any existing ledger file is stale.
         return Ok((Ledger::default(), true));

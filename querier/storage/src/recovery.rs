@@ -6,14 +6,14 @@
 //! would block a new replica of it. `check` verifies an entire directory.
 
 pub(crate) mod check;
-pub(crate) mod damage;
+pub(crate) mod corruption;
 mod drop_corrupt_files;
-pub(crate) mod guard;
+pub(crate) mod ledger;
 pub(crate) mod ledger_writer;
 pub(crate) mod lost_files;
-pub(crate) mod manifest_copy;
 mod repair;
 pub(crate) mod restore;
+pub(crate) mod safe_open;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -9,9 +9,9 @@
 mod apply;
 mod delete;
 pub(crate) mod handle;
+mod idempotent_batches;
 pub(crate) mod idle;
 pub(crate) mod memtable;
-mod parts;
 pub(crate) mod payload;
 mod pending;
 mod primary;

@@ -24,7 +24,7 @@ use tricord_rocks::RocksDb;
 use crate::config::{StoreConfig, WalEntry};
 use crate::error::Error;
 use crate::locks::MaintenanceLocks;
-use crate::recovery::damage::CorruptionRegistry;
+use crate::recovery::corruption::CorruptionRegistry;
 use crate::replay::ensure_replayed;
 use crate::shard::handle::{ShardHandle, ShardRegistry};
 use crate::shard::state::StateRows;

@@ -1,29 +1,29 @@
 //! Tests of the entire store against real RocksDB in temporary directories, and their shared fixtures.
 
-mod classes;
+mod compaction;
+mod corruption;
 mod crash;
-mod damage;
 mod deletes;
 mod deltas;
 mod directories;
-mod failed;
+mod error_spans;
+mod idempotent_batches;
 mod idle_series;
-mod lists;
+mod label_queries;
 mod logs;
-mod lost;
 mod maintenance;
-mod merges;
+mod missing_files;
 mod model;
+mod nonblocking_reads;
 mod packing;
-mod parts;
 mod removal;
 mod replay;
 mod replicas;
-mod rows;
+mod retention_classes;
 mod sampling;
 mod spilling;
+mod state_rows;
 mod validation;
-mod waiting;
 mod writes;
 
 use std::collections::BTreeMap;

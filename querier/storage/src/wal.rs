@@ -7,9 +7,9 @@
 //! On open, a torn tail in the last segment is discarded. Any other corruption is an error that names the
 //! file and offset.
 
+mod entry_locations;
 pub mod files;
 mod index;
-mod places;
 pub(crate) mod record;
 pub(crate) mod segment;
 mod summary;
@@ -26,7 +26,7 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::recovery::manifest_copy::WalEnd;
+use crate::recovery::ledger::WalEnd;
 use crate::{Error, FsyncMode, WalEntry, WalPosition};
 use files::WalFileSystem;
 use index::WalIndex;

@@ -5,6 +5,7 @@
 //! visible to a shard only if the shard has a manifest entry for it.
 
 pub(crate) mod cache;
+pub(crate) mod cache_warmup;
 pub(crate) mod classes;
 pub(crate) mod compact;
 pub(crate) mod disk;
@@ -14,4 +15,3 @@ pub(crate) mod keys;
 pub(crate) mod manifest;
 pub(crate) mod retention;
 pub(crate) mod source;
-pub(crate) mod warm;

@@ -18,8 +18,8 @@ use tricord_model::{Labels, LabelsBuilder};
 pub use error::RuleError;
 pub use read::ReadOptions;
 
+use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
-use crate::text::AlertTemplate;
 
 /// A parsed rule file. Parsing validates all expressions and templates, so every rule can be evaluated.
 #[derive(Clone, Debug, Default, PartialEq)]

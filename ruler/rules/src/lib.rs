@@ -17,6 +17,7 @@
 //! [`GroupState::replace_group`] applies a changed group definition, and [`GroupState::rebuild`] restores the
 //! state of a group that another process evaluated.
 
+mod alert_template;
 mod dependencies;
 mod expression;
 mod file;
@@ -24,8 +25,7 @@ mod language_guess;
 mod schedule;
 mod settings;
 mod state;
-mod text;
-mod vector_sample;
+mod vector_element;
 
 pub use dependencies::{RuleDependencies, supports_range_evaluation};
 pub use expression::{QueryLanguage, RuleExpression};
@@ -36,4 +36,4 @@ pub use settings::EvaluationSettings;
 pub use state::{
     Alert, AlertNotification, AlertState, AlertTransition, GroupState, RuleHealth, RuleOutcome, RuleState,
 };
-pub use vector_sample::{TemplateQueryFn, VectorElement, samples_at_step};
+pub use vector_element::{TemplateQueryFn, VectorElement, samples_at_step};

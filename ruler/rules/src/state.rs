@@ -20,10 +20,10 @@ pub(crate) use alerts::{ALERT_NAME_LABEL, ALERTS, ALERTS_FOR_STATE};
 pub use alerts::{Alert, AlertState, AlertTransition};
 pub use notifications::AlertNotification;
 
+use crate::alert_template::{ByteBudget, TemplateContext};
 use crate::file::{Rule, RuleGroup};
 use crate::settings::EvaluationSettings;
-use crate::text::{ByteBudget, TemplateContext};
-use crate::vector_sample::{TemplateQueryFn, VectorElement};
+use crate::vector_element::{TemplateQueryFn, VectorElement};
 use alerts::AlertMap;
 use staleness::StaleSeries;
 

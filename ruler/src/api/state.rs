@@ -11,10 +11,10 @@ use tricord_model::{Labels, Matcher, Tenant, format_timestamp, with_regex_budget
 use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, GroupSchedule, Rule, RuleGroup, RuleHealth, RuleState};
 
-use super::{ApiError, elsewhere};
+use super::{ApiError, peers};
 use crate::context::RulerContext;
+use crate::group_status::{EvaluationStats, GroupStatus};
 use crate::groups::GroupKey;
-use crate::seen::{EvaluationStats, GroupStatus};
 
 /// Go's zero `time.Time`, which Prometheus reports for a rule that has never been evaluated.
 const GO_ZERO_TIME: &str = "0001-01-01T00:00:00Z";
@@ -59,10 +59,10 @@ pub(super) async fn collect_groups(
         groups.push(GroupView { key, group, interval_ms, offset_ms, status, peer_json: None });
     }
     let mut warnings = Vec::new();
-    if !owners.is_empty() && !elsewhere::is_peer_request(headers) {
+    if !owners.is_empty() && !peers::is_peer_request(headers) {
         let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
         let filters: Vec<_> = parameters.iter().filter(is_filter).cloned().collect();
-        let mut peer_groups = elsewhere::fetch_groups(&owners, &filters, headers).await;
+        let mut peer_groups = peers::fetch_groups(&owners, &filters, headers).await;
         for view in groups.iter_mut().filter(|view| view.status.is_none()) {
             view.peer_json = peer_groups.groups.remove(&(view.key.namespace.clone(), view.key.name.clone()));
         }

@@ -12,9 +12,9 @@ use super::hints::{self, HintRequest, ServiceHints};
 use super::lookup_cache::LookupCache;
 use super::pods::PodServices;
 use super::service_graph;
+use crate::backend::QueryBackend;
 use crate::config::{Config, ServiceAnnotations};
 use crate::incidents::{ServiceGraph, ServiceId};
-use crate::outside::QueryBackend;
 
 /// Timeout of a lookup. It keeps running after the caller's deadline, so that later notifications can use the
 /// result.

@@ -10,8 +10,8 @@ use tricord_model::{Tenant, escape_regexp};
 use tricord_promql::value::EvalGrid;
 use tricord_rules::{QueryLanguage, RuleExpression, samples_at_step};
 
+use crate::backend::{BackendError, QueryBackend, TraceMatch};
 use crate::incidents::ServiceId;
-use crate::outside::{BackendError, QueryBackend, TraceMatch};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;

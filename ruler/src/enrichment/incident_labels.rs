@@ -13,9 +13,9 @@ use tricord_rules::{AlertState, GroupState};
 
 use super::enricher::AlertEnricher;
 use super::hints::{ServiceHints, quote_string};
+use crate::backend::BackendError;
+use crate::evaluation::GroupEvaluator;
 use crate::incidents::{Incident, IncidentCause, IncidentRole, ServiceId};
-use crate::outside::BackendError;
-use crate::round::GroupEvaluator;
 
 /// The metric that stores each alert's labels together with its incident labels.
 const INCIDENT_METRIC: &str = "tricord_alert_incident";

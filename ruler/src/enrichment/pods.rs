@@ -8,8 +8,8 @@ use tricord_model::{Labels, Tenant};
 use tricord_promql::value::EvalGrid;
 use tricord_rules::{QueryLanguage, RuleExpression, samples_at_step};
 
+use crate::backend::QueryBackend;
 use crate::incidents::{ServiceId, environment_from_labels};
-use crate::outside::QueryBackend;
 
 const PODS_QUERY: &str = "group by (job, k8s_pod_name) (target_info{k8s_pod_name!=\"\"})";
 /// The labels that can contain a pod name, in order of precedence.

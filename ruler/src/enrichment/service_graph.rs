@@ -7,8 +7,8 @@ use tricord_model::{Labels, SampleValue, Tenant};
 use tricord_promql::value::EvalGrid;
 use tricord_rules::{QueryLanguage, RuleExpression, VectorElement, samples_at_step};
 
+use crate::backend::QueryBackend;
 use crate::incidents::{CallEdge, ServiceGraph, environment_from_labels};
-use crate::outside::QueryBackend;
 
 const REQUESTS_METRIC: &str = "traces_service_graph_request_total";
 const FAILED_REQUESTS_METRIC: &str = "traces_service_graph_request_failed_total";

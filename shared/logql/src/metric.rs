@@ -7,10 +7,10 @@
 mod aggregate;
 mod binary;
 mod evaluate;
-mod fold;
-mod folded;
 mod key;
-mod parts;
+mod partial_series;
+mod pushdown;
+mod range_aggregator;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -20,9 +20,9 @@ use crate::ast::{Grouping, RangeAggregation};
 
 pub use evaluate::evaluate;
 use evaluate::merge_equal_series;
-pub use fold::{RangeAggregator, SeriesIndex};
-pub use folded::PartialSeries;
-pub use parts::pushed_aggregations;
+pub use partial_series::PartialSeries;
+pub use pushdown::pushed_aggregations;
+pub use range_aggregator::{RangeAggregator, SeriesIndex};
 
 /// Label names and values, sorted by name.
 type LabelPairs = Vec<(String, String)>;

@@ -3,7 +3,6 @@
 //! This is a recursive descent parser. It limits the nesting and height of the tree, so later passes can
 //! recurse over it without overflowing the stack.
 
-mod check;
 mod expr;
 mod filter;
 mod lexer;
@@ -12,6 +11,7 @@ pub(crate) mod path;
 mod pattern;
 mod range;
 mod stage;
+mod validate;
 
 use tricord_model::{MatchOp, Matcher, with_regex_budget};
 
@@ -48,7 +48,7 @@ impl ParseError {
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
     with_query_regex_budget(|| {
         let (expr, regex_count) = parse_syntax(query)?;
-        check::validate_query(&expr, regex_count)?;
+        validate::validate_query(&expr, regex_count)?;
         Ok(expr)
     })
 }
@@ -183,7 +183,7 @@ impl<'a> Parser<'a> {
     fn build_matcher(&mut self, name: &str, op: MatchOp, value: &str) -> ParseResult<Matcher> {
         if matches!(op, MatchOp::Regex | MatchOp::NotRegex) {
             self.regex_count += 1;
-            check::check_regex_count(self.regex_count)?;
+            validate::check_regex_count(self.regex_count)?;
         }
         Matcher::new(name, op, value).map_err(ParseError::without_position)
     }

@@ -3,43 +3,43 @@
 //! A pipeline is compiled once per query and runs once per line. It reuses its buffers between lines and sets
 //! the stream labels once per stream, so a line that a filter drops causes no allocation.
 
-mod address;
-mod amount;
-mod colour;
+mod decolorize;
 mod filter;
-mod find;
+mod ip;
 mod json;
+mod numeric_label;
+mod substring_finder;
 
 mod labels;
 mod line;
+mod line_projection;
 mod logfmt;
 mod needles;
-mod number;
 mod pattern;
 mod plan;
-mod probe;
+mod prefilter;
 mod regex;
-mod required;
-mod shorten;
+mod regex_literals;
 mod step;
 mod unpack;
+mod unwrap;
 
 use tricord_model::Labels;
 
 use crate::ast::{LogExpr, RangeAggregation, RangeOp, Stage, Unwrap};
 pub use crate::numbers::{parse_bytes, parse_duration};
 use crate::parser::{ParseError, with_query_regex_budget};
-pub use amount::{NumericLabel, NumericLabelTemplate, NumericMatch};
 use filter::for_each_label;
 use labels::RequiredNames;
 pub use labels::{LineLabels, push_sanitized_name};
 pub use line::{CompiledLineFilter, FilterLiterals};
+pub use line_projection::{LineProjector, ProjectedLine};
 pub use needles::{SearchNeedle, needles};
-use number::UnwrapStage;
+pub use numeric_label::{NumericLabel, NumericLabelTemplate, NumericMatch};
 use plan::plan_pipeline;
-use probe::Prefilter;
-pub use shorten::{LineProjector, ProjectedLine};
+use prefilter::Prefilter;
 use step::{LineState, PipelineStep};
+use unwrap::UnwrapStage;
 
 /// A stored log line, which is the input of a pipeline.
 #[derive(Clone, Copy, Debug)]
@@ -251,14 +251,16 @@ impl Pipeline {
             let projection_parser = match (step, &self.required_names) {
                 (PipelineStep::Label(_) | PipelineStep::Drop(_) | PipelineStep::Keep(_), _) => continue,
                 (PipelineStep::Json(_), Some(required_names)) => {
-                    shorten::ProjectionParser::Json(required_names.clone())
+                    line_projection::ProjectionParser::Json(required_names.clone())
                 }
-                (PipelineStep::JsonPaths(paths), _) => shorten::ProjectionParser::JsonPaths(paths.clone()),
+                (PipelineStep::JsonPaths(paths), _) => {
+                    line_projection::ProjectionParser::JsonPaths(paths.clone())
+                }
                 (PipelineStep::Logfmt(logfmt), required_names)
                     if logfmt.has_fields() || required_names.is_some() =>
                 {
                     let required_names = required_names.clone().filter(|_| !logfmt.has_fields());
-                    shorten::ProjectionParser::Logfmt(logfmt.clone(), required_names)
+                    line_projection::ProjectionParser::Logfmt(logfmt.clone(), required_names)
                 }
                 _ => return None,
             };

@@ -19,14 +19,14 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
 
 use crate::NodeAddress;
-use crate::dial::{Dialer, LocalMetadataDialer, TcpDialer};
+use crate::connectivity::ConnectivityTracker;
+use crate::data_nodes::DataNodeClients;
+use crate::dialer::{Dialer, LocalMetadataDialer, TcpDialer};
 use crate::heartbeat::{self, HeartbeatHandle, HeartbeatReport};
 use crate::identity::NodeIdentity;
 use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
 use crate::metrics::ClientMetrics;
-use crate::nodes::DataNodeClients;
-use crate::reach::ConnectivityTracker;
-use crate::visitor::StatelessHeartbeatSender;
+use crate::stateless_heartbeat::StatelessHeartbeatSender;
 use crate::watch::{RegisteredCluster, ShardMapWatcher};
 
 pub use leases::RuleLeases;

@@ -11,27 +11,27 @@
 
 mod backoff;
 mod cluster;
+mod connectivity;
 pub mod convert;
-mod dial;
+mod data_nodes;
+mod dialer;
 mod heartbeat;
 mod identity;
 mod members;
 mod metrics;
-mod nodes;
+mod node_discovery;
 mod primaries;
-mod reach;
 mod rules;
-mod survey;
-mod visitor;
+mod stateless_heartbeat;
 mod watch;
 
 pub use cluster::{ClusterHandle, ProposalResponse, RuleLeases};
-pub use dial::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
+pub use dialer::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
 pub use heartbeat::{HeartbeatHandle, HeartbeatReport};
 pub use identity::{IdentityError, NodeIdentity};
+pub use node_discovery::{NodeReports, discover_nodes};
 pub use primaries::{FailureAction, PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
 pub use rules::{RULE_BUCKETS, RuleBuckets, RuleGroup, RuleGroups, RuleKey, RuleLease};
-pub use survey::{NodeReports, discover_nodes};
 pub use tricord_view::{self as view, disk};
 pub use tricord_wire::proto::metadata::{CredentialUse, NodeAddress, RefusedItems, ReplicaReport, TenantUse};
 pub use tricord_wire::{Error, ErrorKind};

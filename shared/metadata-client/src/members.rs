@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tricord_wire::{Error, ErrorKind, Metadata};
 
 use crate::backoff::retry_delays;
-use crate::dial::Dialer;
+use crate::dialer::Dialer;
 use crate::metrics::ClientMetrics;
 
 /// Default timeout for a call to one member.

@@ -14,10 +14,10 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
 use crate::backoff::retry_delays;
+use crate::connectivity::ConnectivityTracker;
 use crate::convert;
 use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
 use crate::metrics::ClientMetrics;
-use crate::reach::ConnectivityTracker;
 
 /// Members confirm the shard map every second. A stream that is idle for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

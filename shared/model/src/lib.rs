@@ -17,24 +17,24 @@ pub mod codec;
 mod credentials;
 mod deletion;
 mod histogram;
-mod human;
 mod ids;
 mod labels;
 mod limits;
 pub mod logs;
 mod matcher;
 pub mod protobuf;
-mod receipt;
 mod regexp;
 mod retention;
 mod sample;
 mod sample_codec;
-mod sent_labels;
 mod span;
 mod span_codec;
+mod span_link_receipt;
 mod span_view;
 mod span_weight;
 mod threshold;
+mod units;
+mod wire_labels;
 
 pub use batch::{
     Batch, BatchView, BatchWriter, IdempotencyKeys, LabelsView, PlainSamples, SamplesView, SeriesBatch,
@@ -43,16 +43,11 @@ pub use batch::{
 pub use credentials::{Permission, TokenCredential, TokenCredentials};
 pub use deletion::DeletionSpec;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
-pub use human::{
-    ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,
-    parse_duration_ms,
-};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
 pub use labels::{Labels, LabelsBuilder, METRIC_NAME};
 pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
-pub use receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
 pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
 pub use sample::{
@@ -61,9 +56,14 @@ pub use sample::{
 pub use sample_codec::{
     decode_exemplars, decode_samples, decode_samples_into, encode_exemplars, encode_samples,
 };
-pub use sent_labels::{leading_labels, parse_wire_labels};
 pub use span::{SpanRecord, TraceId};
 pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spans};
+pub use span_link_receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
 pub use span_view::{SpanView, SpansView, add_note, encode_spans_with_note, span_note};
 pub use span_weight::{HeadSampling, span_weight};
 pub use threshold::SamplingThreshold;
+pub use units::{
+    ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,
+    parse_duration_ms,
+};
+pub use wire_labels::{leading_labels, parse_wire_labels};

@@ -6,9 +6,9 @@
 //! The result is bit-identical for any fold and merge order, because sums are exact and ties are broken by
 //! labels. A cluster therefore returns the same result as a single process.
 
-mod big;
 mod exact;
 mod finish;
+mod fixed_point;
 mod histograms;
 mod moments;
 mod select;

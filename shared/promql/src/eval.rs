@@ -8,25 +8,25 @@
 mod aggregate;
 mod binary;
 mod call;
-mod classic;
 mod count_values;
 mod duration;
 mod evaluator;
+mod histogram_functions;
 mod histogram_usage;
 mod info;
 mod invariant;
 mod limits;
 mod matching;
-mod naming;
+mod metadata_labels;
 mod options;
 mod range;
 mod relabel;
 mod result;
+mod sample_stats;
 mod seasonal;
 mod selector;
 mod stats;
 mod subquery;
-mod tally;
 
 use crate::aggregate::GroupState;
 use crate::ast::{AggregateOp, Expr, ExprKind, ValueType};
@@ -37,16 +37,16 @@ pub use duration::{resolve_duration_ms, subquery_grid};
 pub use histogram_usage::reads_stats_only;
 pub use info::first_selector;
 pub use invariant::{depends_on_time, is_step_invariant};
-pub use naming::{drop_metric_schema, is_metric_schema_label};
+pub use metadata_labels::{drop_metric_schema, is_metric_schema_label};
 pub use options::EvalOptions;
 pub use relabel::expand_template;
 pub use result::{
     DUPLICATE_LABELSET, finish_columns, has_explicit_order, merge_same_labels, remove_delayed_names,
     require_unique_labels,
 };
+pub use sample_stats::StepSamples;
 pub use selector::instant_range;
 pub use stats::EvalStats;
-pub use tally::StepSamples;
 
 pub use crate::aggregate::{AggregateParam, PartialSpec};
 pub use crate::annotations::AnnotationCollector;

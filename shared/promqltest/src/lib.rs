@@ -5,21 +5,21 @@
 //! [`LocalTarget`], which runs the `tricord_promql` evaluator over [`MemoryStorage`], or a running Tricord
 //! system in the integration tests.
 
-mod classes;
-mod judge;
+mod api_histogram;
+mod compare;
+mod features;
 mod memory;
 mod script;
 mod series;
-mod shown;
 mod variants;
 
-pub use classes::QueryFeatures;
+pub use api_histogram::{api_histogram_from_buckets, histogram_to_api_form, value_to_api_form};
+pub use features::QueryFeatures;
 pub use memory::{LocalTarget, MemoryStorage};
 pub use script::{
     EvalCommand, ExpectedMessage, LoadCommand, LoadedSeries, ScriptCommand, ScriptError, parse_script,
 };
 pub use series::SequenceValue;
-pub use shown::{api_histogram_from_buckets, histogram_to_api_form, value_to_api_form};
 
 use tricord_promql::value::{Annotations, EvalGrid, QueryValue};
 
@@ -86,12 +86,12 @@ pub fn run_script(text: &str, target: &mut dyn TestTarget) -> Result<Vec<EvalOut
 pub fn run_eval(eval: &EvalCommand, target: &mut dyn TestTarget) -> Result<(), String> {
     if !eval.instant {
         let Some((value, annotations)) =
-            judge::check_failure(eval, target.query(&eval.query, eval.grid, false))?
+            compare::check_failure(eval, target.query(&eval.query, eval.grid, false))?
         else {
             return Ok(());
         };
-        judge::check_annotations(eval, &annotations)?;
-        return judge::check_value(eval, &value, eval.grid, false);
+        compare::check_annotations(eval, &annotations)?;
+        return compare::check_value(eval, &value, eval.grid, false);
     }
     for (query, t_ms) in variants::query_variants(eval) {
         let with_context = |error: String| format!("{query} at {t_ms} ms: {error}");
@@ -109,11 +109,11 @@ fn run_instant(
     target: &mut dyn TestTarget,
 ) -> Result<(), String> {
     let grid = EvalGrid::instant(t_ms);
-    let Some((value, annotations)) = judge::check_failure(eval, target.query(query, grid, true))? else {
+    let Some((value, annotations)) = compare::check_failure(eval, target.query(query, grid, true))? else {
         return Ok(());
     };
-    judge::check_annotations(eval, &annotations)?;
-    judge::check_value(eval, &value, grid, true)?;
+    compare::check_annotations(eval, &annotations)?;
+    compare::check_value(eval, &value, grid, true)?;
     let range_dependent_calls = ["start()", "end()", "range()", "step()"];
     if eval.instant_only || range_dependent_calls.iter().any(|call| query.contains(call)) {
         return Ok(());
@@ -124,5 +124,5 @@ fn run_instant(
     if eval.is_ordered() {
         return Ok(());
     }
-    judge::check_step(eval, &value, 1).map_err(|error| format!("as a range query: {error}"))
+    compare::check_step(eval, &value, 1).map_err(|error| format!("as a range query: {error}"))
 }

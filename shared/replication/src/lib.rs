@@ -28,18 +28,17 @@ mod handover;
 mod heartbeat;
 mod leases;
 mod log;
-mod pace;
 mod primary;
 mod progress;
 mod propose;
 mod resync;
 mod shard;
+mod slow_replica;
 
 pub use follower::{AckResult, AppendAck, AppendMessage, AppendVerdict, HeartbeatVerdict, SnapshotVerdict};
 pub use heartbeat::{HeartbeatHeader, HeartbeatReceiver, HeartbeatSender};
 pub use leases::HeartbeatAck;
 pub use log::{EpochLookup, LogPosition};
-pub use pace::PeerLatencies;
 pub use primary::{SendPlan, WriteRejection};
 pub use propose::ProposalOutcome;
 pub use resync::ResyncAction;
@@ -47,3 +46,4 @@ pub use shard::{
     BootState, ReplicaAction, ReplicaConfig, ReplicaRole, ReplicaSummary, ReplicationTiming,
     ShardStateMachine,
 };
+pub use slow_replica::PeerLatencies;

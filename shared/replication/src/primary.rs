@@ -8,10 +8,10 @@ use tricord_model::{Epoch, NodeId, Seq};
 use crate::follower::{AckResult, AppendAck};
 use crate::handover::PriorLeases;
 use crate::log::LogPosition;
-use crate::pace::SlownessDetector;
 use crate::progress::{AppendTimes, PeerProgress};
 use crate::propose::{MAX_JOIN_LAG, ProposalState};
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
+use crate::slow_replica::SlownessDetector;
 
 /// A primary's state for one tenure: the uninterrupted time for which a replica is the primary, which may
 /// span several epochs.

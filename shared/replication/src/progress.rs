@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use tricord_model::Seq;
 
-use crate::pace::SlownessDetector;
+use crate::slow_replica::SlownessDetector;
 
 /// A heartbeat that the peer has acked.
 #[derive(Clone, Copy, Debug)]

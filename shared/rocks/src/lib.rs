@@ -6,14 +6,14 @@
 //! It also provides the repairs that RocksDB does not offer: finding and dropping corrupt SST files,
 //! verifying and editing the MANIFEST, and rewriting a column family.
 
-mod broken;
+mod corrupt_sst;
 mod error;
-mod first_level;
+mod level0;
 mod logs;
 mod manifest;
 mod options;
-mod renew;
-mod sorted_file;
+mod rewrite_cf;
+mod sst_writer;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -25,15 +25,15 @@ use rocksdb::{
     MultiThreaded, ReadOptions, WriteOptions,
 };
 
-pub use broken::CorruptSst;
-use broken::SuspectFiles;
+pub use corrupt_sst::CorruptSst;
+use corrupt_sst::SuspectFiles;
 pub use error::Error;
-pub use first_level::find_corrupt_level0_files;
+pub use level0::find_corrupt_level0_files;
 pub use logs::{LogReport, is_new_database, verify_log, verify_logs};
 pub use manifest::remove_from_manifest;
 pub use options::{ColumnFamilySpec, RocksOptions};
-pub use renew::{ColumnFamilyRewrite, LAST_KEY};
-pub use sorted_file::SstWriter;
+pub use rewrite_cf::{ColumnFamilyRewrite, LAST_KEY};
+pub use sst_writer::SstWriter;
 
 /// RocksDB in multi-threaded mode, which allows column families to be created and dropped through a shared
 /// reference.
@@ -49,7 +49,7 @@ pub type ScanVisitor<'v, E> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, E>
 pub struct RocksDb {
     db: RawDb,
     path: PathBuf,
-    families: Vec<renew::OpenColumnFamily>,
+    families: Vec<rewrite_cf::OpenColumnFamily>,
     suspects: SuspectFiles,
 }
 
@@ -68,7 +68,7 @@ fn physical_families(
     existing: &[String],
 ) -> Vec<(String, rocksdb::Options)> {
     let expand = |(name, options): &(&'static str, rocksdb::Options)| {
-        let names = renew::physical_names(name, existing).into_iter();
+        let names = rewrite_cf::physical_names(name, existing).into_iter();
         let with_options: Vec<_> = names.map(|physical_name| (physical_name, options.clone())).collect();
         with_options
     };
@@ -85,7 +85,7 @@ impl RocksDb {
             is_new_database(path)?;
         }
         let (db_options, families) = options::build(options);
-        let existing = renew::list_families(&db_options, path);
+        let existing = rewrite_cf::list_families(&db_options, path);
         let db = RawDb::open_cf_with_opts(&db_options, path, physical_families(&families, &existing));
         let rocks =
             Self::from_db(db.map_err(|error| Error::from_rocksdb(path, &error))?, path, families, &existing);
@@ -101,7 +101,7 @@ impl RocksDb {
     pub fn open_read_only(path: &Path, options: &RocksOptions) -> Result<Self, Error> {
         let (mut db_options, families) = options::build(options);
         db_options.create_if_missing(false);
-        let existing = renew::list_families(&db_options, path);
+        let existing = rewrite_cf::list_families(&db_options, path);
         let physical = physical_families(&families, &existing);
         let db = RawDb::open_cf_with_opts_for_read_only(&db_options, path, physical, false);
         let db = db.map_err(|error| match Error::from_rocksdb(path, &error) {
@@ -121,7 +121,8 @@ impl RocksDb {
         families: Vec<(&'static str, rocksdb::Options)>,
         existing: &[String],
     ) -> Self {
-        let choose = |(name, options)| renew::OpenColumnFamily::select_active(&db, name, options, existing);
+        let choose =
+            |(name, options)| rewrite_cf::OpenColumnFamily::select_active(&db, name, options, existing);
         let families = families.into_iter().map(choose).collect();
         Self { db, path: path.to_owned(), families, suspects: SuspectFiles::default() }
     }
@@ -132,7 +133,7 @@ impl RocksDb {
         &self.path
     }
 
-    fn family_state(&self, name: &str) -> Result<&renew::OpenColumnFamily, Error> {
+    fn family_state(&self, name: &str) -> Result<&rewrite_cf::OpenColumnFamily, Error> {
         let state = self.families.iter().find(|family| family.name == name);
         state.ok_or_else(|| Error::Invalid(format!("no column family {name:?}")))
     }

@@ -15,7 +15,7 @@ pub mod prompb;
 pub mod remote_read;
 mod remote_write;
 mod remote_write_v2;
-mod single;
+mod single_process;
 mod slow_link;
 mod wait;
 
@@ -25,6 +25,6 @@ pub use ports::{free_base_port, free_ports};
 pub use process::TestProcess;
 pub use remote_write::{RemoteSeries, remote_write_body};
 pub use remote_write_v2::remote_write_v2_body;
-pub use single::{SingleProcess, SingleProcessBuilder};
+pub use single_process::{SingleProcess, SingleProcessBuilder};
 pub use slow_link::SlowLink;
 pub use wait::{START_TIMEOUT, eventually};

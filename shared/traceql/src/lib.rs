@@ -13,7 +13,6 @@
 //!
 //! The crate is synchronous, reads no clock and does not depend on how spans are stored.
 
-pub mod asked;
 pub mod ast;
 pub mod columns;
 mod filter;
@@ -21,10 +20,11 @@ pub mod metric;
 mod operator;
 mod parser;
 mod print;
+pub mod referenced_attributes;
 pub mod rows;
 pub mod sampling;
 pub mod search;
-pub mod shown;
+pub mod selected_attributes;
 pub mod spans;
 pub mod value;
 

@@ -1,11 +1,11 @@
 //! TraceQL metrics. Data nodes aggregate spans into [`PartialSeries`], which merge exactly and in any order.
 //! [`finish`] converts the merged state into time series.
 
-mod column;
+mod aggregator;
 mod exemplar;
 mod finish;
-mod fold;
 mod second_stage;
+mod series_state;
 #[cfg(test)]
 mod tests;
 
@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::value::Value;
-use column::SeriesState;
+pub use aggregator::{RollupRequirements, SpanAggregator, span_labels, trace_hash};
 use exemplar::ExemplarSampler;
 pub use exemplar::{Exemplar, NamedValues};
 pub use finish::{TimeSeries, finish};
-pub use fold::{RollupRequirements, SpanAggregator, span_labels, trace_hash};
 pub use second_stage::evaluate;
+use series_state::SeriesState;
 
 /// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]

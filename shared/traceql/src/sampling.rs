@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use tricord_model::{SamplingThreshold, Tenant};
 
-use crate::asked::stage_attributes;
 use crate::ast::{Attribute, Body, Expr, Intrinsic, Op, Spans as SpansExpr, Stage};
 use crate::filter::collect_conjuncts;
+use crate::referenced_attributes::stage_attributes;
 use crate::search::SpansetPipeline;
 use crate::spans::{SpanSource, TraceTree};
 use crate::value::Value;

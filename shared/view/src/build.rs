@@ -8,7 +8,7 @@ use tricord_wire::proto::metadata as pb;
 use crate::disk::DiskUsage;
 use crate::{
     ClusterView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardState, ShardView,
-    TenantView, sentences,
+    TenantView, summary,
 };
 
 /// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
@@ -56,7 +56,7 @@ impl ClusterView {
             tenants: status.tenants.iter().map(tenant_view).collect(),
             format_level: index.map.format_level.max(1),
         };
-        sentences::summarize(&mut view, &status.behind, index.map.restoring.as_deref());
+        summary::summarize(&mut view, &status.behind, index.map.restoring.as_deref());
         view
     }
 
@@ -135,7 +135,7 @@ impl<'a> StatusIndex<'a> {
             series: self.replicas.get(&(shard.primary, shard.shard)).map(|replica| replica.series),
             todo: Vec::new(),
         };
-        view.todo = sentences::pending_steps(&view, &self.alive);
+        view.todo = summary::pending_steps(&view, &self.alive);
         view
     }
 

@@ -9,10 +9,10 @@
 
 mod build;
 pub mod disk;
-mod sentences;
-mod words;
+mod format;
+mod summary;
 
-pub use words::{format_bytes, format_count, pluralize};
+pub use format::{format_bytes, format_count, pluralize};
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use tricord_model::METRIC_NAME;
 
 use super::super::labels::truncate_for_message;
-use super::saved::is_curly_quote;
+use super::file_encoding::is_curly_quote;
 
 /// The kind of an unquoted name, which determines the characters that it may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use tricord_wire::ErrorKind;
 
 use super::call::NodeResponse;
 use super::missing::{MissingReason, MissingShard};
-use super::progress::RetryState;
+use super::retry::RetryState;
 use super::{ScatterExecutor, ScatterJob, ScatterResult, split_into_requests};
 use crate::error::Error;
 

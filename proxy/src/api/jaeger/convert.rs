@@ -16,7 +16,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
 use super::service_name::to_jaeger_service;
-use crate::outgoing::{BodyWriter, bytes_writer, chain};
+use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::stored_spans::decode;
 
 /// A trace in Jaeger's model. Spans are decoded and rendered one at a time while the response is sent.

@@ -8,7 +8,7 @@ use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 use super::convert::JaegerTrace;
 use crate::api::reply::trace_error_response;
 use crate::api::response::ApiResponse;
-use crate::outgoing::{BodyWriter, bytes_writer, chain, nested_array_writer};
+use crate::response_body::{BodyWriter, bytes_writer, chain, nested_array_writer};
 
 /// An error that is rendered in Jaeger's envelope.
 pub(super) struct JaegerError(pub(super) Error);

@@ -7,7 +7,7 @@
 
 mod constants;
 mod error;
-mod words;
+mod text_search;
 
 use tricord_model::{compile_search, with_regex_budget};
 use tricord_proxy_engine::Error;
@@ -338,7 +338,7 @@ impl FilterTranslator {
             let strings: Vec<String> = strings
                 .iter()
                 .filter_map(|value| if let Value::Text(text) = value { Some(&**text) } else { None })
-                .map(words::escape_regex)
+                .map(text_search::escape_regex)
                 .collect();
             (values, pattern) = (non_strings, (!strings.is_empty()).then(|| strings.join("|")));
         }
@@ -373,8 +373,10 @@ impl FilterTranslator {
         }
         let words = || words.values.iter().map(String::as_str);
         let patterns = match in_order {
-            true => vec![words::phrase_regex(words())?],
-            false => words().map(|word| words::phrase_regex([word].into_iter())).collect::<Result<_, _>>()?,
+            true => vec![text_search::phrase_regex(words())?],
+            false => {
+                words().map(|word| text_search::phrase_regex([word].into_iter())).collect::<Result<_, _>>()?
+            }
         };
         Ok(self.any_attribute(&reference, |attr| {
             let matches_pattern = |pattern: &String| {

@@ -13,7 +13,7 @@ use super::params;
 use super::response::LokiError;
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::outgoing::bytes_writer;
+use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;

@@ -22,8 +22,8 @@ use super::response::{LokiError, data_response, finish_response};
 use crate::api::context::RequestContext;
 use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, write_stats};
 use crate::api::response::ApiResponse;
-use crate::outgoing::bytes_writer;
 use crate::render::{SubplanExplainOutput, render_subplans};
+use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;

@@ -2,7 +2,7 @@
 //! a query.
 
 mod detect;
-mod kind;
+mod value_type;
 
 use axum::extract::{Path, State};
 use serde_json::json;

@@ -12,8 +12,8 @@ use super::params;
 use super::response::{LokiError, data_response, object_response};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::outgoing::array_writer;
 use crate::render::{write_labels, write_string};
+use crate::response_body::array_writer;
 use crate::state::Proxy;
 
 /// Labels that identify where a workload runs. `detected_labels` reports them even if their values look like

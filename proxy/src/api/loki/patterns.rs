@@ -11,7 +11,7 @@ use super::params;
 use super::response::{LokiError, data_response};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
-use crate::outgoing::bytes_writer;
+use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
 /// Maximum number of patterns per response.

@@ -8,8 +8,8 @@ use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_series::StepGrid;
 
 use super::streams::{ResponseStream, StreamLine};
-use crate::outgoing::{BodyWriter, array_writer, bytes_writer, chain, nested_array_writer};
 use crate::render::{write_pairs, write_point, write_string};
+use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain, nested_array_writer};
 
 const NANOS_PER_MS: i64 = 1_000_000;
 /// Request header with comma-separated flags that select the response format.

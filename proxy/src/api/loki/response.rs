@@ -8,8 +8,8 @@ use tricord_proxy_engine::{Error, ErrorKind};
 
 use crate::api::reply::trace_error_response;
 use crate::api::response::ApiResponse;
-use crate::outgoing::{BodyWriter, bytes_writer, chain};
 use crate::render::SuccessEnvelope;
+use crate::response_body::{BodyWriter, bytes_writer, chain};
 
 /// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
 pub(super) fn data_response(logs: LogQueryExecutor<'_>, data: BodyWriter) -> ApiResponse {

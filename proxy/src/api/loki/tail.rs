@@ -5,7 +5,7 @@
 //! any other query, and holds no query permit between polls, so hundreds of tail sessions do not block other
 //! queries.
 
-mod seen;
+mod dedup;
 
 use std::time::{Duration, Instant};
 
@@ -26,10 +26,10 @@ use super::render::{self, EncodingFlags};
 use super::response::LokiError;
 use super::streams::group_by_stream;
 use crate::api::context::RequestContext;
-use crate::outgoing::BodyWriter;
 use crate::panics::guard_task;
+use crate::response_body::BodyWriter;
 use crate::state::Proxy;
-use seen::LineDeduplicator;
+use dedup::LineDeduplicator;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A line that arrives later than this is not sent.

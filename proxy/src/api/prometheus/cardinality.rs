@@ -19,8 +19,8 @@ use tricord_proxy_engine::{Error, lookup};
 use super::query::{context_with_timeout, parse_lookback_delta};
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::outgoing::{array_writer, bytes_writer, chain};
 use crate::render::write_labels;
+use crate::response_body::{array_writer, bytes_writer, chain};
 use crate::state::Proxy;
 
 /// Default number of items per response.

@@ -16,8 +16,8 @@ use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;
 use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze};
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::outgoing::bytes_writer;
 use crate::render::{ExplainOutput, render_promql_plan};
+use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
 /// `GET|POST /explain`: explains a range query if `start` is set, and an instant query otherwise. By default,

@@ -9,8 +9,8 @@ use tricord_proxy_engine::{Error, lookup};
 use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::outgoing::{array_writer, bytes_writer};
 use crate::render::{metadata_json, write_exemplars};
+use crate::response_body::{array_writer, bytes_writer};
 use crate::state::Proxy;
 
 /// `GET /metadata`

@@ -15,8 +15,8 @@ use super::stats;
 use crate::api::context::RequestContext;
 use crate::api::params::parse_duration;
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::outgoing::{BodyWriter, bytes_writer, chain};
 use crate::render::{ResultShape, ResultWriter};
+use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
 
 /// Maximum number of points per series in a range query.

@@ -7,8 +7,8 @@ use tricord_proxy_engine::{Error, lookup};
 use super::params::{parse_match_selectors, parse_time_range};
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::outgoing::array_writer;
 use crate::render::{write_labels, write_string};
+use crate::response_body::array_writer;
 use crate::state::Proxy;
 
 /// Parses the selectors, time range and limit. `to_error` builds the error for an invalid `match[]`.

@@ -14,7 +14,7 @@ use super::{messages, render};
 use crate::api::context::RequestContext;
 use crate::api::params::{parse_duration, parse_rfc3339};
 use crate::api::response::ApiResponse;
-use crate::outgoing::{array_writer, bytes_writer, chain};
+use crate::response_body::{array_writer, bytes_writer, chain};
 use crate::state::Proxy;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use tricord_fragment::trace::TraceSummary;
 
 use super::messages::{self, pb};
-use crate::outgoing::{BodyWriter, array_writer, bytes_writer, chain};
+use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain};
 
 /// Returns a writer that renders search results one trace at a time.
 pub(super) fn search_response(traces: Vec<TraceSummary>) -> BodyWriter {

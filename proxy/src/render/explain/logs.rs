@@ -9,7 +9,7 @@ use tricord_proxy_engine::plan::logql::explain::LogRead;
 use tricord_view::format_count;
 
 use super::format_bytes;
-use super::parts::ExplainScan;
+use super::subplans::ExplainScan;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 

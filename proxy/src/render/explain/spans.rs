@@ -6,7 +6,7 @@ use tricord_proxy_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_view::format_count;
 
 use super::format_bytes;
-use super::parts::ExplainScan;
+use super::subplans::ExplainScan;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 

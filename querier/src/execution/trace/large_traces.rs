@@ -12,7 +12,7 @@ use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource};
 
 use super::records::{RecordSpans, intrinsic_from_header, required_columns};
-use super::span_source::SpanReader;
+use super::span_reader::SpanReader;
 
 /// A trace whose encoded spans exceed this size is projected to the columns that the query needs.
 const LARGE_TRACE_BYTES: usize = 16 << 20;

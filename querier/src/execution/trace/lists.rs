@@ -23,7 +23,7 @@ use super::super::{Error, invalid};
 use super::filter::{ConditionFilter, field_values};
 use super::records::{RecordSpans, owned_context_values, owned_scope_field};
 use super::search::{ScanResult, check_cancelled, end_or_open};
-use super::span_source::{BlockColumns, ScanBatch, SpanReader, block_predicate};
+use super::span_reader::{BlockColumns, ScanBatch, SpanReader, block_predicate};
 use super::traceql::parse_stages;
 use super::view::{self, span};
 

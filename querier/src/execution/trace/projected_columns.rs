@@ -12,7 +12,7 @@ use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource};
 use tricord_traceql::value::{Kind, Value};
 
 use super::records::{intrinsic_from_header, required_columns};
-use super::span_source::{BlockColumns, ScanBatch};
+use super::span_reader::{BlockColumns, ScanBatch};
 
 /// The columns of a block that a query needs.
 pub(super) struct ProjectedColumns {

@@ -15,7 +15,7 @@ use tricord_traceql::value::Value;
 use super::large_traces::assemble_trace;
 use super::records::RecordSpans;
 use super::search::TRACE_REACH_NS;
-use super::span_source::{LookupRange, SpanReader};
+use super::span_reader::{LookupRange, SpanReader};
 use super::view::span;
 
 /// Maximum number of trace IDs that one sampling entry lists explicitly. The entry's default threshold

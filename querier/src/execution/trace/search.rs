@@ -25,7 +25,7 @@ use super::filter::ConditionFilter;
 use super::large_traces::assemble_trace;
 use super::projected_columns::ProjectedColumns;
 use super::records::RecordSpans;
-use super::span_source::{self, LookupRange, SpanReader};
+use super::span_reader::{self, LookupRange, SpanReader};
 use super::view::span;
 
 /// Maximum number of traces that one search returns.
@@ -236,7 +236,7 @@ pub(super) fn find_traces(
     let mut result = ScanResult::default();
     // A trace that spans several batches is assembled only once.
     let mut assembled: HashSet<TraceId> = HashSet::new();
-    let predicate = span_source::block_predicate(matcher.prefilter());
+    let predicate = span_reader::block_predicate(matcher.prefilter());
     let long_traces = source.long_traces(range)?;
     let evaluate =
         |id: &TraceId, span_range: (u64, u64)| assemble_and_evaluate(source, matcher, id, span_range, limits);

@@ -18,7 +18,7 @@ use tricord_fragment::trace::{
 use tricord_model::{SpanRecord, TraceId};
 
 use super::filter::ConditionFilter;
-use super::span_source::{BatchVisitor, ScanBatch, SpanReader};
+use super::span_reader::{BatchVisitor, ScanBatch, SpanReader};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,

@@ -11,12 +11,12 @@ use tricord_model::{SpanRecord, TraceId};
 use tricord_series::StepGrid;
 use tricord_storage::{self as storage, traces::LongTraces};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::asked::{metric_attributes, stage_attributes};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, Series, Stage};
 use tricord_traceql::metric::{PartialSeries, SpanAggregator, span_labels, trace_hash};
+use tricord_traceql::referenced_attributes::{metric_attributes, stage_attributes};
 use tricord_traceql::rows::RowSet;
 use tricord_traceql::search::{Spanset, SpansetPipeline};
-use tricord_traceql::shown::SelectedAttributes;
+use tricord_traceql::selected_attributes::SelectedAttributes;
 use tricord_traceql::spans::{SpanSource, TraceTree};
 use tricord_traceql::value::Value;
 
@@ -28,7 +28,7 @@ use super::search::{
     MAX_SPANS_PER_TRACE, ScanResult, SearchLimits, SpanMatches, TRACE_REACH_NS, TraceMatcher, assembly_range,
     check_cancelled, end_or_open, find_traces, summarize_trace,
 };
-use super::span_source::{BlockColumns, LookupRange, ScanBatch, SpanReader, block_predicate};
+use super::span_reader::{BlockColumns, LookupRange, ScanBatch, SpanReader, block_predicate};
 
 fn parse(text: &str) -> Result<Body, Error> {
     tricord_traceql::parse(text).map(|query| query.body).map_err(|error| invalid(error.to_string()))

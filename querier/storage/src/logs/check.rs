@@ -2,7 +2,7 @@
 
 use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::{BloomFilter, MinuteCounts, for_each_row};
+use crate::log_block::{BloomFilter, MinuteCounts, for_each_row};
 use crate::recovery::check::StoredTenant;
 use crate::window::keys::{self, KeySection};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tricord_model::Tenant;
 
 use super::deletes::applicable_tombstones;
-use super::{LogDeleteFilter, past};
+use super::{LogDeleteFilter, retention};
 use crate::Error;
-use crate::events::{BlockHeader, EncodedLogBlock, LogBlockWriter, for_each_row};
+use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlockWriter, for_each_row};
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::window::compact::{CompactionWriter, ShardSources};
@@ -25,7 +25,7 @@ impl CompactionWriter<'_, '_> {
         let mut deletes: Vec<Arc<Tombstone>> =
             shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         let expired =
-            past::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
+            retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(expired.iter().cloned());
         let (mut block_counts, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
         for source in shard.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
@@ -75,7 +75,7 @@ impl CompactionWriter<'_, '_> {
             }
         }
         if records > 0 && !expired.is_empty() {
-            self.index.put(keys::section(&prefix, KeySection::LogRules), past::encode(&expired))?;
+            self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(&expired))?;
         }
         Ok(records)
     }

@@ -12,7 +12,7 @@ use tricord_model::{DeletionSpec, Labels, LogRow, Seq};
 use super::LogsQuery;
 use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::StreamSummary;
+use crate::log_block::StreamSummary;
 use crate::metrics::deletes::Tombstone;
 
 /// The log deletes of one tenant and shard, compiled for testing individual records.

@@ -7,7 +7,7 @@ use tricord_model::DeletionSpec;
 
 use super::deletes::applies_to_any_stream;
 use crate::Error;
-use crate::events::{BlockHeader, MinuteCounts, RowTimes};
+use crate::log_block::{BlockHeader, MinuteCounts, RowTimes};
 use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockHeaders};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};

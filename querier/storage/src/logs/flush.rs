@@ -13,7 +13,7 @@ use tricord_model::{Labels, Tenant};
 
 use super::entry::ns_to_ms;
 use crate::Error;
-use crate::events::{EncodedLogBlock, LogBlockWriter, MAX_BLOCK_BYTES};
+use crate::log_block::{EncodedLogBlock, LogBlockWriter, MAX_BLOCK_BYTES};
 use crate::window::flush::{FlushJob, FlushWriter};
 use crate::window::keys::{self, KeySection};
 

@@ -4,11 +4,11 @@ use tricord_logql::pipeline::{LineProjector, NumericLabel, NumericMatch, Require
 use tricord_model::LogRow;
 use tricord_model::logs::{LogsChunk, PATTERN_LABEL};
 
-use super::minutes::MinuteTotals;
+use super::minute_counts::MinuteTotals;
 use super::reader::{RecordLocation, RecordSource, SelectedBlock, is_within_window};
 use super::{LogDeleteFilter, LogsQuery, LogsVisitor, RecordInfo, RecordRun};
 use crate::columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
-use crate::events::{
+use crate::log_block::{
     BlockMatcher, BlockProjection, LineLengths, LineReader, MatchResult, PatternCache, ProjectionCache,
     RowTimes, line_as_str, line_pattern,
 };

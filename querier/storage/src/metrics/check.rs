@@ -3,8 +3,8 @@
 use tricord_model::Labels;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::compact::hidden::{DeletedExemplars, TombstoneFilter};
 use super::compact::source::{ExemplarCursor, SeriesMerger};
+use super::compact::tombstone_filter::{DeletedExemplars, TombstoneFilter};
 use super::flush::cmp_by_name;
 use crate::Error;
 use crate::block::postings;

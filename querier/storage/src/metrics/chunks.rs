@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::paged::{ITEMS_PER_PAGE, PagedVec};
+use super::paged_vec::{ITEMS_PER_PAGE, PagedVec};
 
 const WORDS_PER_CHUNK: usize = 7;
 const WORD_BITS: u32 = u32::BITS;

@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 use tricord_model::{Exemplar, FloatHistogram, Sample, SampleValue, SeriesPoints};
 
 use super::chunks::RowBytes;
-use super::spilled::{ScratchFileReader, SpilledRow};
-use super::stream::EncodedSamples;
+use super::sample_encoding::EncodedSamples;
+use super::scratch_file::{ScratchFileReader, SpilledRow};
 use crate::Error;
 
 /// A view of the samples of one series in WAL order. Timestamps may be out of order or duplicated.

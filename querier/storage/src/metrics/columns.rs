@@ -12,10 +12,10 @@ use tricord_model::{Exemplar, Sample, SampleValue};
 use super::chunks::{ChunkPool, RowBytes};
 use super::column::{NonFloatData, SeriesColumn};
 use super::packed::PackedColumns;
-use super::paged::PagedVec;
+use super::paged_vec::PagedVec;
 use super::registry::hash_id;
-use super::spilled::{CHECKSUM_BYTES, ScratchFileReader, SpillIndex};
-use super::stream::{EncodedSamples, SampleEncoder};
+use super::sample_encoding::{EncodedSamples, SampleEncoder};
+use super::scratch_file::{CHECKSUM_BYTES, ScratchFileReader, SpillIndex};
 use crate::Error;
 
 /// Memory used by an empty column, including its hash table entry.

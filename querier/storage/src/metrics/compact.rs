@@ -1,8 +1,8 @@
 //! Compacts the series of several generations into one generation, one series at a time.
 
-pub(crate) mod hidden;
 pub(crate) mod source;
 mod times;
+pub(crate) mod tombstone_filter;
 
 use std::sync::atomic::Ordering;
 
@@ -19,9 +19,9 @@ use crate::shard::payload::encode_exemplars;
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
-use hidden::{DeletedExemplars, TombstoneFilter};
 use source::{ExemplarCursor, SeriesMerger};
 use times::TimestampColumnInterner;
+use tombstone_filter::{DeletedExemplars, TombstoneFilter};
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's series, exemplars and label index. Returns the number of samples written.

@@ -6,7 +6,7 @@ use tricord_fragment::CardinalityStats;
 use tricord_model::{METRIC_NAME, MetricMetadata};
 
 use super::samples::limit_to_usize;
-use super::spilled::ScratchFileReader;
+use super::scratch_file::ScratchFileReader;
 use crate::Error;
 use crate::reader::StoreReader;
 use crate::shard::Shard;

@@ -9,7 +9,7 @@ use tricord_model::{Exemplar, Labels, SeriesPoints, Tenant};
 
 use super::label_sets::{SortedSeries, SortedSeriesEntry};
 use super::merge::merge;
-use super::spilled::ScratchFileReader;
+use super::scratch_file::ScratchFileReader;
 use super::values::ValueBlockBuilder;
 use crate::Error;
 use crate::block::times::TimesBuilder;

@@ -3,7 +3,7 @@
 
 use super::chunks::{self, ChunkPool};
 use super::column::NonFloatData;
-use super::stream::{EncodedSamples, SampleEncoder};
+use super::sample_encoding::{EncodedSamples, SampleEncoder};
 
 /// Same size as a page of the chunk pool. The allocator can then reuse the pages that one shard freed for the
 /// next shard, so memory usage does not grow while all shards pack their columns.

@@ -1,7 +1,7 @@
 //! The registry of a shard's in-memory series, with lookups by fingerprint, ID and label.
 
-mod second;
 mod series;
+mod unix_seconds;
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::delta::DeltaTotals;
 use super::label_sets::LabelSetPool;
-use super::paged::PagedVec;
+use super::paged_vec::PagedVec;
 use super::postings::HeadPostings;
 use crate::shard::idle::IdleThresholds;
 pub(crate) use series::{HeadSeries, SeriesFlag};

@@ -6,9 +6,9 @@ use tricord_fragment::CostEstimate;
 use tricord_model::{Labels, Matcher};
 
 use super::disk::SelectedSeries;
-use super::ordered::{GenerationCursor, SortedSeriesMerge};
 use super::postings::HeadPostings;
 use super::samples::{limit_to_usize, selectors_or_all};
+use super::sorted_merge::{GenerationCursor, SortedSeriesMerge};
 use crate::Error;
 use crate::reader::{DIRECT_SCAN_MAX_SERIES, StoreReader, TimeRange};
 use crate::shard::Shard;

@@ -14,8 +14,8 @@ use std::path::Path;
 use serde::Serialize;
 use tricord_rocks::RocksDb;
 
-use super::guard;
-use super::manifest_copy::{self, Ledger};
+use super::ledger::{self, Ledger};
+use super::safe_open;
 use crate::{Error, StoreConfig, format};
 pub use log::read_entry;
 pub(crate) use windows::{StoredTenant, is_generation_intact};
@@ -113,7 +113,7 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
     let mut checker = StoreChecker { dir, window_ms, ledger: Ledger::default(), report, progress };
-    let rocks = guard::directory(dir);
+    let rocks = safe_open::directory(dir);
     if !dir.join("FORMAT").exists() && !rocks.exists() {
         return Err(Error::Invalid(format!("no store found in {}", dir.display())));
     }
@@ -173,7 +173,7 @@ impl StoreChecker<'_> {
         if !is_required {
             return Ok(());
         }
-        let path = self.dir.join(manifest_copy::LEDGER_FILE).display().to_string();
+        let path = self.dir.join(ledger::LEDGER_FILE).display().to_string();
         let advice = "remove the file or leave it; the node rewrites it at startup";
         let lost = "nothing directly, but other missing data cannot be detected without the ledger";
         match Ledger::read(self.dir) {
@@ -188,10 +188,10 @@ impl StoreChecker<'_> {
     }
 
     fn open_rocks(&self) -> Result<RocksDb, Error> {
-        let dir = guard::directory(self.dir);
+        let dir = safe_open::directory(self.dir);
         tricord_rocks::verify_logs(&dir)?;
         let config = StoreConfig { block_cache_bytes: BLOCK_CACHE_BYTES, ..StoreConfig::new(self.dir) };
-        Ok(RocksDb::open_read_only(&dir, &guard::options(&config, false))?)
+        Ok(RocksDb::open_read_only(&dir, &safe_open::options(&config, false))?)
     }
 
     fn report_problem(&mut self, path: &str, problem: String, lost: &str, advice: &str) {

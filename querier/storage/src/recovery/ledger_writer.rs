@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tricord_model::{Seq, ShardId};
 
-use super::manifest_copy::{Ledger, ShardLedger, WalEnd};
+use super::ledger::{Ledger, ShardLedger, WalEnd};
 use crate::error::Error;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;

@@ -16,7 +16,7 @@ use tricord_model::codec::{Reader as In, Writer as Out};
 use tricord_rocks::CorruptSst;
 
 use super::check;
-use super::guard::{self, LOST_DIR};
+use super::safe_open::{self, LOST_DIR};
 use crate::shard::ManifestEntry;
 use crate::store_core::StoreCore;
 use crate::window::keys::{self, GenerationId};
@@ -60,7 +60,7 @@ impl LostFiles {
         let staging_dir = config.dir.join("staging").join("first-level");
         let broken = tricord_rocks::find_corrupt_level0_files(
             database,
-            &guard::options(config, false),
+            &safe_open::options(config, false),
             &[keys::INDEX, keys::DATA],
             &lost.already_fenced,
             MAX_VERIFIED_L0_BYTES,
@@ -70,7 +70,7 @@ impl LostFiles {
             return Ok(lost);
         }
         for CorruptSst { name, family, first_key: first, last_key: last, .. } in &broken {
-            guard::quarantine_file(&database.join(name), &config.dir.join(LOST_DIR));
+            safe_open::quarantine_file(&database.join(name), &config.dir.join(LOST_DIR));
             if lost.already_fenced.contains(name) {
                 continue;
             }

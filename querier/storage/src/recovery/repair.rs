@@ -10,7 +10,7 @@ use std::path::Path;
 use tricord_model::ShardId;
 use tricord_rocks::ColumnFamilyRewrite;
 
-use super::guard::{LOST_DIR, quarantine_file};
+use super::safe_open::{LOST_DIR, quarantine_file};
 use crate::error::Error;
 use crate::store_core::StoreCore;
 use crate::window::keys::{self, StateRowKind};

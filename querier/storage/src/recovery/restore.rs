@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tricord_model::{Seq, ShardId};
 
 use super::drop_corrupt_files::fence_lost;
+use super::ledger::{Ledger, ShardLedger};
 use super::lost_files::{self, LostFiles, is_generation_lost};
-use super::manifest_copy::{Ledger, ShardLedger};
 use crate::error::Error;
 use crate::replay::fence_for_corrupt_rows;
 use crate::shard::Shard;

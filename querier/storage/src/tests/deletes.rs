@@ -2,7 +2,7 @@
 
 use tricord_model::Exemplar;
 
-use super::merges::{DAY_START_MS, LATER_MS, fill};
+use super::compaction::{DAY_START_MS, LATER_MS, fill};
 use super::*;
 use crate::metrics::deletes::MAX_TOMBSTONES;
 

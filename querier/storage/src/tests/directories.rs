@@ -1,7 +1,7 @@
 //! Builds data directories with many kinds of files for the corruption tests.
 
+use super::compaction::{DAY_START_MS, LATER_MS, fill};
 use super::logs::TestLogRecord;
-use super::merges::{DAY_START_MS, LATER_MS, fill};
 use super::*;
 
 /// Writes log records to a window, with enough random content that they do not compress to almost nothing.

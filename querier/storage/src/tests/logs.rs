@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use tricord_model::logs::LogsWriter;
 use tricord_model::{ExpiredLogs, HumanDuration, LogRetention, LogRow, RetentionSettings};
 
-use super::merges::{DAY_START_MS, LATER_MS};
+use super::compaction::{DAY_START_MS, LATER_MS};
 use super::*;
-use crate::events::FilterProbe;
+use crate::log_block::FilterProbe;
 use crate::logs::{LogsQuery, LogsVisitor, RecordInfo, RequiredStrings};
 
 const NANOS_PER_MS: i64 = 1_000_000;

@@ -3,7 +3,7 @@
 
 use tricord_model::SamplingThreshold;
 
-use super::merges::{DAY_START_MS, LATER_MS};
+use super::compaction::{DAY_START_MS, LATER_MS};
 use super::*;
 use crate::metrics::deletes;
 use crate::traces::{

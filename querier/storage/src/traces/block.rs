@@ -4,7 +4,7 @@ mod filter;
 mod message;
 mod messages;
 mod read;
-mod sampled;
+mod sampling;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -13,7 +13,7 @@ pub use filter::BlockPredicate;
 pub use message::column;
 pub(crate) use read::decode_contexts;
 pub use read::{SpanBlock, SpanContext, SpanHeader};
-pub(crate) use sampled::{RetainedSpans, apply_sampling};
+pub(crate) use sampling::{RetainedSpans, apply_sampling};
 pub(crate) use write::{EncodedBlock, encode, encode_sampled};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues

@@ -9,7 +9,7 @@ use tricord_rocks::{RangeCursor, RocksDb};
 
 use super::block::{self, BoundaryFlags};
 use super::rollup;
-use super::thinned::{BlockRemap, write_sampled_blocks};
+use super::sampling_compaction::{BlockRemap, write_sampled_blocks};
 use super::{PendingSampling, spans};
 use crate::Error;
 use crate::window::compact::{CompactionWriter, ShardSources};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use tricord_model::{ShardId, SpanRecord, TraceId};
 
 use super::PendingSampling;
-use super::first::EarliestSpans;
 use super::flush::sort_spans;
 use super::rollup::{RollupResolution, SpanRollup};
+use super::truncate::EarliestSpans;
 use crate::Error;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::handle::ShardHandle;

@@ -5,10 +5,10 @@
 //! If several generations of a window contain a span, only the roll-up of the first one counts it. Roll-ups
 //! can therefore be summed.
 
+mod dedup;
 mod encoding;
-mod joined;
-mod known;
 mod levels;
+mod merge;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +20,7 @@ use foldhash::fast::RandomState;
 use tricord_model::protobuf::{self, ProtoFields};
 use tricord_model::{SpanRecord, span_weight};
 
-pub(crate) use known::ExistingSpans;
+pub(crate) use dedup::ExistingSpans;
 pub(crate) use levels::{FINEST_LEVEL, RollupMerger, encode_levels, rollup_key};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tricord_model::{Epoch, Seq, ShardId};
 
-use super::places::LocationQueue;
+use super::entry_locations::LocationQueue;
 use super::{RecordHeader, RecordKind};
 use crate::{Error, WalPosition};
 

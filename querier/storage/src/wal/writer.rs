@@ -17,7 +17,7 @@ use super::index::{EntryLocation, WalIndex};
 use super::segment::{self, MAGIC, SegmentFile};
 use super::summary::{self, SegmentSummary};
 use super::{AppendCallback, EntryApplier, RecordKind, SharedIndex, WalConfig, record};
-use crate::recovery::manifest_copy::WalEnd;
+use crate::recovery::ledger::WalEnd;
 use crate::{Error, FsyncMode, WalEntry, WalPosition};
 
 /// A queued operation and its completion callback.

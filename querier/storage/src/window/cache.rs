@@ -12,7 +12,7 @@ use roaring::RoaringBitmap;
 use tricord_model::{Labels, Matcher, ShardId, TraceId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::events::{BlockHeader, MinuteCounts};
+use crate::log_block::{BlockHeader, MinuteCounts};
 use crate::metrics::values::ValueBlock;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;

@@ -11,7 +11,7 @@ use super::cache::{CacheKeyBuilder, CacheKeyKind, ReadCache};
 use super::keys::{self, KeySection};
 use super::source::{GenerationSource, StoredValue};
 use crate::Error;
-use crate::recovery::damage::CorruptionRegistry;
+use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardRegistry;
 

@@ -7,8 +7,8 @@ use tricord_model::METRIC_NAME;
 use tricord_yaml::{FieldReader, MapFields, SourcePosition, YamlDocument, YamlNode};
 
 use super::{AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes};
+use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
-use crate::text::AlertTemplate;
 
 /// Options for parsing a rule file.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tricord_model::{Labels, METRIC_NAME, SampleValue};
 
 use super::RuleFailure;
+use crate::alert_template::{TemplateContext, TemplateExpander};
 use crate::file::{AlertingRule, Rule};
-use crate::text::{TemplateContext, TemplateExpander};
-use crate::vector_sample::VectorElement;
+use crate::vector_element::VectorElement;
 
 /// The metric with one series per pending or firing alert.
 pub(crate) const ALERTS: &str = "ALERTS";

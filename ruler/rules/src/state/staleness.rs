@@ -11,7 +11,7 @@ use tricord_model::{Labels, METRIC_NAME, STALE_NAN};
 use super::GroupState;
 use super::alerts::{ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE};
 use crate::file::Rule;
-use crate::vector_sample::VectorElement;
+use crate::vector_element::VectorElement;
 
 /// The staleness decisions of one rule evaluation.
 #[derive(Clone, Debug, Default)]

@@ -6,7 +6,7 @@ use tricord_series::StepGrid;
 
 use super::aggregate::aggregate;
 use super::binary::eval_binary;
-use super::folded::PartialSeries;
+use super::partial_series::PartialSeries;
 use super::windows::finalize_series;
 use super::{EvalError, LabelPairs, MetricSeries, MetricValue};
 use crate::ast::{LabelReplace, LogExpr, MetricExpr, VectorOp};

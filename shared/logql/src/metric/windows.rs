@@ -4,8 +4,8 @@
 use tricord_series::StepGrid;
 
 use super::MetricSeries;
-use super::folded::{PartialSeries, StepBucket};
 use super::key::decode_key;
+use super::partial_series::{PartialSeries, StepBucket};
 use super::state::{BucketState, LineSample};
 use crate::ast::{RangeAggregation, RangeOp};
 

@@ -256,7 +256,7 @@ impl Parser<'_> {
         self.expect(")", ")")?;
         let [dst, replacement, src, regex] = args;
         self.regex_count += 1;
-        super::check::check_regex_count(self.regex_count)?;
+        super::validate::check_regex_count(self.regex_count)?;
         tricord_model::compile_anchored(&regex).map_err(|error| {
             ParseError::without_position(format!("invalid regex in label_replace: {error}"))
         })?;

@@ -2,7 +2,7 @@
 
 use tricord_model::Matcher;
 
-use super::address::IpRange;
+use super::ip::IpRange;
 use super::labels::LineLabels;
 use crate::ast::{Comparison, LabelFilter};
 use crate::numbers::{parse_bytes, parse_duration, parse_number};

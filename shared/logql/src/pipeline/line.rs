@@ -2,11 +2,11 @@
 
 use regex_automata::meta::Regex;
 
-use super::address::IpRange;
-use super::find::SubstringFinder;
+use super::ip::IpRange;
 use super::pattern::LinePattern;
 use super::regex::compile_filter;
-use super::required::extract_literals;
+use super::regex_literals::extract_literals;
+use super::substring_finder::SubstringFinder;
 use crate::ast::{LineFilter, LineNeedle, LineOp};
 
 /// A compiled line filter.

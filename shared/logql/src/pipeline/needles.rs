@@ -8,7 +8,7 @@ use tricord_model::{Labels, MatchOp, Matcher};
 use super::labels::{ERROR_DETAILS_LABEL, ERROR_LABEL};
 use super::pattern::LinePattern;
 use super::plan::hoist_line_filters;
-use super::required::extract_literals;
+use super::regex_literals::extract_literals;
 use crate::ast::{
     LabelFilter, LabelFormat, LabelValue, LineFilter, LineNeedle, LineOp, LogExpr, Parser, Stage,
 };

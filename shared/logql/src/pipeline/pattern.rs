@@ -1,6 +1,6 @@
 //! Pattern expressions such as `<ip> - <_>`, used by the `pattern` parser and the `|>` and `!>` line filters.
 
-use super::find::SubstringFinder;
+use super::substring_finder::SubstringFinder;
 
 /// One element of a pattern.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! Compiled pipeline stages and their execution.
 
-use super::colour;
+use super::decolorize;
 use super::filter::CompiledLabelFilter;
 use super::json::JsonParser;
 use super::json::JsonPathParser;
@@ -150,7 +150,7 @@ impl PipelineStep {
         state.scratch.clear();
         let line = if state.is_rewritten { state.rewritten.as_str() } else { state.original };
         let is_changed = match self {
-            Self::Decolorize => colour::strip_escape_sequences(line, state.scratch),
+            Self::Decolorize => decolorize::strip_escape_sequences(line, state.scratch),
             Self::Unpack(unpack) => {
                 let result = unpack.parse(
                     line,

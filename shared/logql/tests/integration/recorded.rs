@@ -1,9 +1,9 @@
 //! Runs recorded LogQL queries over in-memory data and compares the results with the responses of a Loki
 //! server.
 
-mod answer;
 mod compare;
 mod data;
+mod execute;
 mod level;
 mod needles;
 mod params;
@@ -16,9 +16,9 @@ use tricord_logql::ast::Expr;
 use tricord_logql::metric;
 use tricord_series::StepGrid;
 
-use answer::{QueryFailure, evaluate, execute_case};
 use compare::{matches_recording, normalize};
 use data::{TestStream, load_cases, load_streams, streams_from_responses};
+use execute::{QueryFailure, evaluate, execute_case};
 use params::QueryParams;
 
 /// Cases in which Tricord deliberately differs from Loki, with the reason.

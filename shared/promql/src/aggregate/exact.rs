@@ -7,7 +7,7 @@
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::big::FixedPointSum;
+use super::fixed_point::FixedPointSum;
 
 /// Terms of at least this magnitude (`2^900`) are scaled down and summed separately, so that no partial sum
 /// overflows.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
-use super::naming::drop_name;
+use super::metadata_labels::drop_name;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Binary, BinaryOp, Pos};

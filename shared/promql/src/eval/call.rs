@@ -1,7 +1,7 @@
 //! Dispatches function calls, and implements the functions that are too small for a module of their own.
 
 use super::duration::{go_max, go_min, step_seconds};
-use super::naming::drop_name;
+use super::metadata_labels::drop_name;
 use super::relabel::labels_for_absent;
 use super::selector::SampleField;
 use super::{EvalError, Evaluator, Result, merge_same_labels};

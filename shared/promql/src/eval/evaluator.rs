@@ -2,7 +2,7 @@
 
 use super::histogram_usage::HistogramUsage;
 use super::limits::value_sample_count;
-use super::tally::{self, SampleCounter};
+use super::sample_stats::{self, SampleCounter};
 use super::{EvalError, EvalOptions, EvalStats, Result, Sources, invariant};
 use crate::annotations::AnnotationCollector;
 use crate::ast::{Expr, ExprKind, Remote, UnaryOp, ValueType};
@@ -106,7 +106,7 @@ impl<'a> Evaluator<'a> {
             ExprKind::MatrixSelector(selector) => {
                 let value = self.eval_matrix_selector(selector, grid)?;
                 if self.sample_counter.is_enabled() {
-                    let samples = tally::matrix_weight(&value);
+                    let samples = sample_stats::matrix_weight(&value);
                     self.sample_counter.record(0, samples, samples);
                 }
                 Ok(value)

@@ -7,7 +7,7 @@ use tricord_model::{Labels, METRIC_NAME};
 use tricord_series::FloatOperator;
 
 use super::binary::{StepValue, apply_operator, changes_metric_schema};
-use super::naming::is_metric_schema_label;
+use super::metadata_labels::is_metric_schema_label;
 use super::{DUPLICATE_LABELSET, EvalError, Evaluator, Result};
 use crate::ast::{Binary, BinaryOp, Cardinality, Pos, VectorMatching};
 use crate::kernels::math::float_operator;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
 
-use super::naming::drop_metric_schema;
+use super::metadata_labels::drop_metric_schema;
+use super::sample_stats::OuterSteps;
 use super::selector::{TimeModifiers, remove_stale_markers};
-use super::tally::OuterSteps;
 use super::{EvalError, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
 use crate::eval::duration::{resolve_at_ms, resolve_duration_ms};

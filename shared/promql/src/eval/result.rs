@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use tricord_model::Labels;
 
-use super::naming::drop_metric_schema;
+use super::metadata_labels::drop_metric_schema;
 use super::{EvalError, EvalOptions, EvalStats, Result};
 use crate::ast::{AggregateOp, Expr, ExprKind};
 use crate::functions::Function;

@@ -6,7 +6,7 @@
 //! single read.
 
 use super::duration::resolve_duration_ms;
-use super::naming::drop_metric_schema;
+use super::metadata_labels::drop_metric_schema;
 use super::range::{RangeSeries, RangeSpec, WindowBounds, check_mode};
 use super::{EvalError, EvalOptions, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};

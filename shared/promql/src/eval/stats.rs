@@ -1,6 +1,6 @@
 //! Statistics of one evaluation: series and samples read.
 
-use super::tally::StepSamples;
+use super::sample_stats::StepSamples;
 
 /// The statistics of an evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -7,7 +7,7 @@ use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::duration::subquery_grid;
 use super::range::{RangeSeries, SampleColumns};
-use super::tally::OuterSteps;
+use super::sample_stats::OuterSteps;
 use super::{EvalError, Evaluator, Result};
 use crate::ast::Subquery;
 use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};

@@ -6,5 +6,5 @@
 mod cases;
 mod evaluate;
 mod promqltest;
-mod split;
+mod sharding;
 mod upstream_parser;

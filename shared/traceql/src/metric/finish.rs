@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tricord_series::StepGrid;
 
 use super::PartialSeries;
-use super::column::SeriesState;
+use super::aggregator::SELECTION;
 use super::exemplar::{Exemplar, NamedValues};
-use super::fold::SELECTION;
+use super::series_state::SeriesState;
 use crate::ast::{Attribute, Compare, Intrinsic, Metric, MetricFunction};
 use crate::value::Value;
 

@@ -11,7 +11,7 @@ use tricord_logql::pipeline::{LabelCategory, Pipeline, PipelineInput, RequiredLa
 use tricord_model::Labels;
 use tricord_proxy_engine::Error;
 
-use super::kind::{FieldValueType, VALUE_TYPES};
+use super::value_type::{FieldValueType, VALUE_TYPES};
 
 /// The label that a parser sets when it fails on a line.
 const ERROR_LABEL: &str = "__error__";

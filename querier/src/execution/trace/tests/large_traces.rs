@@ -1,10 +1,10 @@
 //! Tests that queries give the same results on a projected trace as on its full spans.
 
 use tricord_storage::traces::sort_spans;
-use tricord_traceql::asked::stage_attributes;
 use tricord_traceql::ast::{Attribute, Body, Scope};
+use tricord_traceql::referenced_attributes::stage_attributes;
 use tricord_traceql::search::SpansetPipeline;
-use tricord_traceql::shown::SelectedAttributes;
+use tricord_traceql::selected_attributes::SelectedAttributes;
 use tricord_traceql::spans::{AttributeValues, SpanSource, TraceTree};
 
 use super::super::large_traces::ProjectedTrace;

@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 use tricord_model::{Exemplar, Labels, SeriesPoints};
 use tricord_rocks::{RangeCursor, RocksDb};
 
-use super::hidden::{DROPPED_POSITION, DeletedExemplars, TombstoneFilter};
+use super::tombstone_filter::{DROPPED_POSITION, DeletedExemplars, TombstoneFilter};
 use crate::Error;
 use crate::metrics::deletes::DeletedRanges;
 use crate::metrics::disk::{decode_exemplar_block, series_at};
 use crate::metrics::flush::{SERIES_PER_INDEX_BLOCK, cmp_by_name};
 use crate::metrics::merge::SampleMerger;
-use crate::metrics::pieces::{LoadedBlocks, SampleRun};
+use crate::metrics::sample_runs::{LoadedBlocks, SampleRun};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
 use crate::window::source::StoredValue;

@@ -2,7 +2,7 @@
 
 use tricord_model::Epoch;
 
-use super::second::UnixSeconds;
+use super::unix_seconds::UnixSeconds;
 use crate::metrics::label_sets::LabelSetRef;
 
 /// A series in the head.

@@ -10,7 +10,7 @@ use tricord_rocks::RocksDb;
 use super::rows::ShardBases;
 use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::Error;
-use crate::recovery::damage::CorruptionRegistry;
+use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS};
 use crate::window::cache::ReadCache;

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::plan::{CompactionPlan, ShardSources, SourceGenerations};
 use crate::error::Error;
-use crate::logs::past::has_expired_logs;
+use crate::logs::retention::has_expired_logs;
 use crate::metrics::deletes::Tombstone;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;

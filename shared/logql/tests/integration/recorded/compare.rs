@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::answer::number_to_json;
+use super::execute::number_to_json;
 
 /// Returns whether a response matches the recording. Errors are compared by status, and numbers with a
 /// relative tolerance of 1e-9.

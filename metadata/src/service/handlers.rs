@@ -1,0 +1,392 @@
+//! RPC handlers of the metadata service. Only the leader serves calls that change the state or need its
+//! latest version.
+
+use std::time::Instant;
+
+use tricord_metadata_client::convert;
+use tricord_model::{Epoch, NodeId, Permission, ShardId, Tenant};
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState};
+use tricord_runtime::now_ms;
+use tricord_wire::proto::metadata as pb;
+use tricord_wire::proto::metadata::raft_request::Kind;
+use tricord_wire::{Error, ErrorKind, Metadata, ResponseStream};
+
+use super::{MetadataMember, members};
+use crate::drain;
+use crate::process_registry;
+use crate::raft::MemberIdentity;
+use crate::state::{CommandReply, CredentialChange, MetadataCommand};
+
+/// Maximum number of registered processes.
+const MAX_NODES: usize = 4096;
+/// Maximum length of an address, token, zone or name.
+pub(super) const MAX_STRING_BYTES: usize = 256;
+
+#[async_trait::async_trait]
+impl Metadata for MetadataMember {
+    async fn register(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Error> {
+        self.record_foreign_call(&request.cluster_id, None);
+        let group = self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        let info = node_info(&request)?;
+        if request.node == 0 && self.state().nodes.len() >= MAX_NODES {
+            return Err(Error::new(
+                ErrorKind::Limit,
+                format!("the limit of {MAX_NODES} registered processes has been reached"),
+            ));
+        }
+        let CommandReply::Node(node) =
+            group.write(MetadataCommand::Register { token: request.token, info }).await?
+        else {
+            return Err(Error::internal("unexpected reply to a registration"));
+        };
+        self.controller.lock().on_register(node, Instant::now());
+        self.wake.notify_one();
+        let state = self.state();
+        let shards = state.shards.len() as u32;
+        Ok(pb::RegisterResponse { node: node.0, cluster_id: state.cluster_id.clone(), shards })
+    }
+
+    async fn heartbeat(&self, request: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
+        self.record_foreign_call(&request.cluster_id, None);
+        self.step_down_if_superseded(&request.cluster_id, request.followed_version)?;
+        self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        let (state, node) = (self.state(), NodeId(request.node));
+        let Some(registered) = state.nodes.get(&node) else {
+            return Err(Error::new(ErrorKind::NotFound, format!("node {node} is not registered")));
+        };
+        let liveness_changed = request.leaving == registered.info.alive;
+        self.metrics.heartbeats.inc();
+        self.controller.lock().on_heartbeat(node, request, Instant::now());
+        if liveness_changed {
+            self.wake.notify_one();
+        }
+        Ok(pb::HeartbeatResponse { map_version: state.version, lease_ms: self.config.node_lease.as_millis() })
+    }
+
+    async fn visit(&self, request: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
+        self.record_foreign_call(&request.cluster_id, None);
+        self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        self.controller.lock().processes.on_heartbeat(request, Instant::now());
+        let lease_ms = self.config.node_lease.as_millis();
+        Ok(pb::HeartbeatResponse { map_version: self.state().version, lease_ms })
+    }
+
+    async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
+        let group = self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        let (from, expected) = (NodeId(request.from_node), Epoch(request.expected_epoch));
+        let command = if request.restore {
+            MetadataCommand::Restore { from, expected, shard: ShardId(request.shard) }
+        } else {
+            let proposed = request
+                .wish
+                .ok_or_else(|| Error::new(ErrorKind::Invalid, "the proposal has no shard configuration"))?;
+            if proposed.shard != request.shard || proposed.in_sync.len() + proposed.joining.len() > MAX_NODES
+            {
+                return Err(Error::new(
+                    ErrorKind::Invalid,
+                    "the proposal is for a different shard or lists too many nodes",
+                ));
+            }
+            MetadataCommand::Propose { from, expected, proposed: convert::config_from_proto(&proposed) }
+        };
+        match group.write(command).await? {
+            CommandReply::Proposal { accepted, config, message } => {
+                let counter = if accepted { &self.metrics.accepted } else { &self.metrics.rejected };
+                counter.inc();
+                tracing::debug!(%from, shard = request.shard, accepted, message, "processed shard configuration proposal");
+                self.wake.notify_one();
+                Ok(pb::ProposeResponse { accepted, config: Some(convert::config_to_proto(&config)), message })
+            }
+            _ => Err(Error::internal("unexpected reply to a proposal")),
+        }
+    }
+
+    async fn status(&self, _request: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
+        let group = self.require_leader()?;
+        group.ensure_linearizable().await?;
+        let status = group.leader_status();
+        let (now, state) = (Instant::now(), self.state());
+        let upgrade_blockers = self.upgrade_blockers(&group, &state);
+        let targets = state.target_nodes.iter();
+        let targets = targets
+            .map(|targets| pb::ShardHomes { nodes: targets.iter().map(|node| node.0).collect() })
+            .collect();
+        let controller = self.controller.lock();
+        let draining = state.data_nodes().filter(|node| node.draining);
+        let input = controller.placement_input(&state, now);
+        let drains = draining
+            .map(|node| drain::progress(&state, &input, node.id, controller.initial_drain_replicas(node.id)));
+        let absent = controller.dead_nodes(now);
+        let absent = absent.map(|(node, remaining)| pb::AbsentNode {
+            node: node.0,
+            gone_in_ms: remaining.as_millis() as u64,
+        });
+        let reports = controller.last_heartbeats().iter().map(|(node, heartbeat)| pb::NodeReport {
+            node: node.0,
+            heartbeat_age_ms: now.duration_since(heartbeat.received_at).as_millis() as u64,
+            replicas: heartbeat.request.replicas.clone(),
+            disk_used_bytes: heartbeat.request.disk_used_bytes,
+            disk_free_bytes: heartbeat.request.disk_free_bytes,
+            disk_total_bytes: heartbeat.request.disk_total_bytes,
+        });
+        Ok(pb::MetadataStatusResponse {
+            map: Some(convert::map_to_proto(&state.map())),
+            leader: status.leader,
+            members: members::member_statuses(&group),
+            reports: reports.collect(),
+            raft_term: status.term,
+            raft_applied: status.applied,
+            homes: targets,
+            drains: drains.collect(),
+            absent: absent.collect(),
+            processes: controller.processes.processes(now),
+            tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
+            credentials: controller.processes.credential_usage(),
+            behind: upgrade_blockers,
+        })
+    }
+
+    async fn init(&self, request: pb::InitRequest) -> Result<pb::InitResponse, Error> {
+        let cluster_id =
+            self.run_to_completion(|member| async move { member.bootstrap_cluster(request).await }).await?;
+        Ok(pb::InitResponse { cluster_id })
+    }
+
+    async fn change_member(
+        &self,
+        request: pb::ChangeMemberRequest,
+    ) -> Result<pb::ChangeMemberResponse, Error> {
+        self.require_leader()?;
+        let members =
+            self.run_to_completion(|member| async move { member.change_members(request).await }).await?;
+        Ok(pb::ChangeMemberResponse { members })
+    }
+
+    async fn drain(&self, request: pb::DrainRequest) -> Result<pb::DrainResponse, Error> {
+        let group = self.require_leader()?;
+        let node = NodeId(request.node);
+        let draining = self.state().nodes.get(&node).map(|node| node.info.draining);
+        let draining =
+            draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
+        if draining == request.undo {
+            if !request.undo {
+                let (state, now) = (self.state(), Instant::now());
+                let input = self.controller.lock().placement_input(&state, now);
+                drain::validate(&state, &input, node, request.allow_fewer_copies)?;
+            }
+            group.write(MetadataCommand::Drain { node, undo: request.undo }).await?;
+            self.wake.notify_one();
+        }
+        let state = self.state();
+        let input = self.controller.lock().placement_input(&state, Instant::now());
+        let waits_for = drain::describe_blockers(&state, &input, node);
+        Ok(pb::DrainResponse { remaining: state.replica_count(node), waits_for })
+    }
+
+    async fn gone(&self, request: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
+        let group = self.require_leader()?;
+        group.ensure_linearizable().await?;
+        self.declare_gone(NodeId(request.node)).await
+    }
+
+    async fn set_limits(&self, request: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
+        let group = self.require_leader()?;
+        let tenant = Tenant::new(&request.tenant)?;
+        if tenant == Tenant::self_monitoring() {
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "cannot set limits for Tricord's self-monitoring tenant",
+            ));
+        }
+        let limits = convert::limits_from_proto(&request.limits.unwrap_or_default());
+        if !limits.fits_format_level_1() {
+            self.require_level_2(&group)?;
+        }
+        let command =
+            MetadataCommand::Limits { tenant: request.tenant.clone(), limits, clear: request.clear };
+        group.write(command).await?;
+        let state = self.state();
+        let limits = state.limits.get(&request.tenant).map(convert::limits_to_proto);
+        Ok(pb::SetLimitsResponse { limits })
+    }
+
+    async fn set_credential(
+        &self,
+        request: pb::SetCredentialRequest,
+    ) -> Result<pb::SetCredentialResponse, Error> {
+        let group = self.require_leader()?;
+        self.require_level_2(&group)?;
+        let name = request.name.clone();
+        group.write(MetadataCommand::Credential(credential_change(request)?)).await?;
+        let state = self.state();
+        let credential =
+            state.credentials.get(&name).map(|credential| convert::credential_to_proto(&name, credential));
+        Ok(pb::SetCredentialResponse { credential })
+    }
+
+    async fn rule_groups(&self, request: pb::RuleGroupsRequest) -> Result<pb::RuleGroupsResponse, Error> {
+        self.fetch_rule_groups(&request).await
+    }
+
+    async fn set_rule_group(
+        &self,
+        request: pb::SetRuleGroupRequest,
+    ) -> Result<pb::SetRuleGroupResponse, Error> {
+        Ok(pb::SetRuleGroupResponse { revision: self.update_rule_group(request).await? })
+    }
+
+    async fn lease_rules(&self, request: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
+        self.grant_rule_leases(&request).await
+    }
+
+    async fn set_restoring(
+        &self,
+        request: pb::SetRestoringRequest,
+    ) -> Result<pb::SetRestoringResponse, Error> {
+        let group = self.require_leader()?;
+        self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
+        let pb::SetRestoringRequest { backup, restoring } = request;
+        if backup.len() > MAX_STRING_BYTES {
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                format!("the backup name exceeds {MAX_STRING_BYTES} bytes"),
+            ));
+        }
+        group.write(MetadataCommand::SetRestoring { backup: backup.clone(), restoring }).await?;
+        tracing::info!(backup, restoring, "restoring state changed");
+        Ok(pb::SetRestoringResponse {})
+    }
+
+    async fn raft(&self, request: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
+        let kind = Kind::try_from(request.kind)
+            .map_err(|_| Error::new(ErrorKind::Invalid, "unknown Raft message kind"))?;
+        if kind == Kind::Identify {
+            return self
+                .run_to_completion(|member| async move { member.accept_identity(&request).await })
+                .await;
+        }
+        if kind == Kind::Who {
+            return Ok(self.identity_response());
+        }
+        self.record_foreign_call(&request.cluster_id, Some(request.to_member));
+        let group = self.require_group()?;
+        let identity = group.identity();
+        // Responding on behalf of another member could cast a second vote, or report a lost log as present.
+        if (identity.member, &identity.bootstrap.cluster_id) != (request.to_member, &request.cluster_id) {
+            let message = format!(
+                "wrong recipient: this is member {} of cluster {}",
+                identity.member, identity.bootstrap.cluster_id
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        let body = group.receive(kind, &request.body).await?;
+        Ok(pb::RaftResponse {
+            body: body.into(),
+            member: identity.member,
+            format_level: FORMAT_LEVEL,
+            ..Default::default()
+        })
+    }
+
+    async fn watch(&self, request: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error> {
+        self.watch_map(&request)
+    }
+}
+
+impl MetadataMember {
+    /// Rejects callers from another cluster. Accepts a caller that has no cluster ID yet.
+    pub(super) fn check_cluster(&self, cluster_id: &str) -> Result<(), Error> {
+        let state = self.state();
+        if cluster_id.is_empty() || cluster_id == state.cluster_id {
+            return Ok(());
+        }
+        if self.is_cluster_unused() {
+            return Err(self.unused_cluster_error(cluster_id));
+        }
+        let message =
+            format!("the caller belongs to cluster {cluster_id}, but this is cluster {}", state.cluster_id);
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
+
+    async fn accept_identity(&self, request: &pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
+        let identity: MemberIdentity = serde_json::from_slice(&request.body).map_err(|error| {
+            Error::new(ErrorKind::Invalid, format!("cannot parse the member identity: {error}"))
+        })?;
+        if (identity.member, &identity.bootstrap.cluster_id) != (request.to_member, &request.cluster_id) {
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "the identity does not match the request's member and cluster",
+            ));
+        }
+        let _guard = self.membership_lock.lock().await;
+        let group = self.adopt_identity(identity).await?;
+        Ok(pb::RaftResponse { member: group.identity().member, ..Default::default() })
+    }
+}
+
+/// Validates a token change. The timestamp is taken here and stored in the command, so that all members apply
+/// the same value.
+fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChange, Error> {
+    let invalid = |message: String| Error::new(ErrorKind::Invalid, message);
+    let is_name =
+        |name: &str| !name.is_empty() && name.len() <= MAX_STRING_BYTES && !name.contains(char::is_control);
+    if !is_name(&request.name) {
+        return Err(invalid("a token name must have 1 to 256 bytes and no control characters".to_owned()));
+    }
+    for tenant in request.tenants.iter().filter(|tenant| *tenant != "*") {
+        Tenant::new(tenant).map_err(|error| invalid(format!("tenant {tenant:?}: {error}")))?;
+    }
+    let right = |name: &String| {
+        Permission::from_name(name)
+            .ok_or_else(|| invalid(format!("unknown permission {name:?}: expected read, write or admin")))
+    };
+    let rights = request.rights.iter().map(right).collect::<Result<_, _>>()?;
+    let is_hash = |value: &str| value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if !request.add_sha256.is_empty() && !is_hash(&request.add_sha256) {
+        return Err(invalid("the SHA-256 hash of a secret must have 64 hex digits".to_owned()));
+    }
+    let adds_nothing =
+        request.tenants.is_empty() && request.rights.is_empty() && request.add_sha256.is_empty();
+    if adds_nothing && request.withdraw.is_empty() && !request.remove {
+        return Err(invalid("the request specifies no change to the token".to_owned()));
+    }
+    let non_empty_lowercase =
+        |value: String| Some(value.to_ascii_lowercase()).filter(|value| !value.is_empty());
+    Ok(CredentialChange {
+        name: request.name,
+        tenants: request.tenants.into_iter().collect(),
+        rights,
+        add: non_empty_lowercase(request.add_sha256).map(|sha256| (sha256, now_ms() / 1000)),
+        withdraw: non_empty_lowercase(request.withdraw),
+        remove: request.remove,
+    })
+}
+
+fn node_info(request: &pb::RegisterRequest) -> Result<NodeInfo, Error> {
+    let invalid = |message: &str| Error::new(ErrorKind::Invalid, message);
+    let address = request.address.clone().ok_or_else(|| invalid("the registration has no address"))?;
+    let fields = [&request.token, &address.rpc, &address.http, &address.zone, &address.version];
+    if request.token.is_empty() || fields.iter().any(|value| value.len() > MAX_STRING_BYTES) {
+        return Err(invalid("the registration has no token, or a field that exceeds 256 bytes"));
+    }
+    let role = convert::role_from_name(&address.role)?;
+    if matches!(role, NodeRole::Querier | NodeRole::All) && address.rpc.is_empty() {
+        return Err(invalid(
+            "a data node needs an RPC address that the other roles can reach; set --advertise",
+        ));
+    }
+    Ok(NodeInfo {
+        id: NodeId(request.node),
+        role,
+        rpc: address.rpc,
+        http: address.http,
+        zone: address.zone,
+        version: address.version,
+        alive: true,
+        draining: false,
+    })
+}

@@ -1,0 +1,206 @@
+//! A Bloom filter over the [n-grams](super::ngrams) of a log block, with two bits per n-gram.
+//!
+//! Layout: version `1`, the base-2 logarithm of the number of bits (`power`), four bytes of XXH3 over the
+//! bits, and the bits.
+//!
+//! The writer picks the smallest size at which at most 40% of the bits are set, or 20% below 8 KiB. A bit
+//! position is the low bits of a hash, so concatenating a filter with itself gives a valid larger filter for
+//! the same n-grams. Filters of different blocks can therefore be expanded to a common size.
+
+use tricord_model::codec::Reader;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::ngrams::{CaseMode, NgramHasher};
+use super::templates::BlockTemplates;
+use super::tokenizer::PLACEHOLDER;
+use super::writer::BlockRow;
+use crate::Error;
+use crate::columns::check_version;
+
+const VERSION: u8 = 1;
+/// The base-2 logarithm of the maximum number of bits. Filters have between 32 bytes and 64 KiB.
+const MAX_POWER: u8 = 19;
+const MIN_POWER: u8 = 8;
+/// Filters with fewer 64-bit words than this use little space, so they get a lower fill ratio, which reduces
+/// false positives.
+const SMALL_FILTER_WORDS: usize = 1 << 10;
+/// The right shift of a hash that yields its second bit position.
+const SECOND_PROBE_SHIFT: u32 = 32;
+
+/// The n-gram hashes of a search string, for testing against a [`BloomFilter`].
+#[derive(Clone, Debug)]
+pub struct FilterProbe {
+    hashes: Vec<u64>,
+}
+
+impl FilterProbe {
+    /// Hashes a search string. With `ignore_case`, the probe is valid for a case-insensitive search, as with
+    /// `(?i)`.
+    #[must_use]
+    pub fn new(text: &str, ignore_case: bool) -> Self {
+        let (mut hashes, case_mode) =
+            (Vec::new(), if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact });
+        NgramHasher::new(case_mode).for_each_hash(text, |hash| hashes.push(hash));
+        hashes.sort_unstable();
+        hashes.dedup();
+        Self { hashes }
+    }
+
+    /// Returns whether the string has no n-grams, for example because it is too short, so that no filter can
+    /// rule it out.
+    #[must_use]
+    pub fn matches_every_filter(&self) -> bool {
+        self.hashes.is_empty()
+    }
+}
+
+fn bit_positions(hash: u64, power: u8) -> [usize; 2] {
+    let mask = (1u64 << power) - 1;
+    [hash & mask, hash >> SECOND_PROBE_SHIFT & mask].map(|position| position as usize)
+}
+
+fn checksum(power: u8, bits: &[u8]) -> [u8; 4] {
+    (xxh3_64_with_seed(bits, u64::from(power)) as u32).to_le_bytes()
+}
+
+/// The Bloom filter of a log block.
+#[derive(Clone, Copy, Debug)]
+pub struct BloomFilter<'a> {
+    power: u8,
+    bits: &'a [u8],
+}
+
+impl<'a> BloomFilter<'a> {
+    /// Parses a filter and verifies its checksum.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the filter is corrupt or has an unknown version.
+    pub fn read(bytes: &'a [u8]) -> Result<Self, Error> {
+        let (filter, expected) = Self::parse(bytes)?;
+        if checksum(filter.power, filter.bits) == expected {
+            Ok(filter)
+        } else {
+            Err(Error::corrupt("log block filter has a checksum mismatch"))
+        }
+    }
+
+    /// Like [`BloomFilter::read`], but skips the checksum. RocksDB has already verified the bytes when it
+    /// read them from disk.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the version or size is invalid.
+    pub fn read_unverified(bytes: &'a [u8]) -> Result<Self, Error> {
+        Self::parse(bytes).map(|(filter, _)| filter)
+    }
+
+    fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Error> {
+        let input = &mut Reader::new(bytes);
+        check_version(input, VERSION)?;
+        let (power, expected, bits) = (input.u8()?, input.raw(4)?, input.rest());
+        if (MIN_POWER..=MAX_POWER).contains(&power) && bits.len() == 1 << (power - 3) {
+            Ok((Self { power, bits }, expected))
+        } else {
+            Err(Error::corrupt("log block filter has an invalid size"))
+        }
+    }
+
+    /// Returns whether a line or metadata value in the block may contain the search string. There are no
+    /// false negatives.
+    #[must_use]
+    pub fn may_contain(&self, probe: &FilterProbe) -> bool {
+        let is_set = |position: usize| self.bits[position / 8] >> (position % 8) & 1 == 1;
+        probe.hashes.iter().all(|hash| bit_positions(*hash, self.power).into_iter().all(is_set))
+    }
+}
+
+/// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
+pub(super) struct FilterBuilder<'a> {
+    bits: Vec<u64>,
+    grams: NgramHasher<'a>,
+}
+
+impl<'a> FilterBuilder<'a> {
+    pub(super) fn new() -> Self {
+        Self { bits: vec![0; 1 << (MAX_POWER - 6)], grams: NgramHasher::new(CaseMode::Exact) }
+    }
+
+    pub(super) fn add(&mut self, text: &'a str) {
+        let bits = &mut self.bits;
+        self.grams.for_each_hash(text, |hash| {
+            bit_positions(hash, MAX_POWER)
+                .into_iter()
+                .for_each(|position| bits[position / 64] |= 1 << (position % 64));
+        });
+    }
+
+    pub(super) fn finish(mut self, out: &mut Vec<u8>) {
+        let mut power = MAX_POWER;
+        while power > MIN_POWER {
+            let (lower, upper) = self.bits.split_at(self.bits.len() / 2);
+            let half: Vec<u64> = lower.iter().zip(upper).map(|(lower, upper)| lower | upper).collect();
+            let set_bits: usize = half.iter().map(|word| word.count_ones() as usize).sum();
+            let max_fill_tenths = if half.len() < SMALL_FILTER_WORDS { 2 } else { 4 };
+            if set_bits * 10 > half.len() * 64 * max_fill_tenths {
+                break;
+            }
+            (self.bits, power) = (half, power - 1);
+        }
+        let bits: Vec<u8> = self.bits.iter().flat_map(|word| word.to_le_bytes()).collect();
+        out.extend([VERSION, power]);
+        out.extend(checksum(power, &bits));
+        out.extend(bits);
+    }
+}
+
+/// Appends the filter for `rows`, whose lines have been split into `templates`. The constant text of a
+/// template is hashed only once.
+pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: &mut Vec<u8>) {
+    let mut filter = FilterBuilder::new();
+    let needs_full_line: Vec<bool> =
+        templates.templates.iter().map(|(text, _)| has_ngram_across_placeholder(text)).collect();
+    let mut is_indexed = vec![false; templates.columns.len()];
+    for ((text, columns), _) in
+        templates.templates.iter().zip(&needs_full_line).filter(|(_, needs_full_line)| !**needs_full_line)
+    {
+        filter.add(text);
+        columns.iter().for_each(|column| is_indexed[*column as usize] = true);
+    }
+    for (column, _) in templates.columns.iter().zip(is_indexed).filter(|(_, is_indexed)| *is_indexed) {
+        // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
+        // example.
+        let mut last = "";
+        for token in column.tokens.iter().filter(|token| **token != std::mem::replace(&mut last, token)) {
+            filter.add(token);
+        }
+    }
+    let mut last: Vec<&str> = Vec::new();
+    for (row, template) in rows.iter().zip(&templates.row_templates) {
+        if (*template as usize).checked_sub(1).is_none_or(|template| needs_full_line[template]) {
+            filter.add(row.line);
+        }
+        last.resize(last.len().max(row.pairs.len()), "");
+        for ((_, value), last) in row.pairs.iter().zip(&mut last) {
+            if std::mem::replace(last, value) != *value {
+                filter.add(value);
+            }
+        }
+    }
+    filter.finish(out);
+}
+
+/// Returns whether an n-gram may span a placeholder and the adjacent text. If so, the template's lines must
+/// be hashed in full.
+fn has_ngram_across_placeholder(template: &str) -> bool {
+    let bytes = template.as_bytes();
+    let at = |offset: usize| bytes.get(offset).copied().unwrap_or_default();
+    let is_digit = |byte: u8| byte.is_ascii_digit() || byte == PLACEHOLDER as u8;
+    let continues_run = |adjacent: u8, next: u8| !adjacent.is_ascii() || (adjacent == b'.' && is_digit(next));
+    let mut placeholders = template.match_indices(PLACEHOLDER);
+    placeholders.any(|(offset, _)| {
+        let (previous, second_previous) = (at(offset.wrapping_sub(1)), at(offset.wrapping_sub(2)));
+        // An escape sequence consists of a backslash and the start of the following token.
+        continues_run(at(offset + 1), at(offset + 2))
+            || continues_run(previous, second_previous)
+            || previous == b'\\'
+    })
+}

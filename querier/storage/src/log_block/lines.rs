@@ -1,0 +1,162 @@
+//! The log lines of a block, stored as templates and columns of variable tokens.
+//!
+//! A template is a line in which the placeholder byte `1` replaces each variable token. The tokens are stored
+//! in columns, in row order. A line is stored verbatim if its template is rare or if it contains a byte `1`
+//! itself. Such a line is the only token of template 0, which has no constant text.
+//!
+//! Layout: version `1` and a frame with the index of the last column, the number of templates (excluding
+//! template 0), each template's text with the column index of each placeholder, and each row's template ID
+//! (byte width, planes). The six sections of [`columns`](crate::columns::encode) follow, one frame each. The
+//! last column holds the verbatim lines.
+
+use std::ops::Range;
+
+use memchr::{memchr, memchr_iter};
+use tricord_model::codec::Reader;
+use tricord_model::logs::frame;
+
+use super::header::BlockHeader;
+use super::templates::BlockTemplates;
+use super::tokenizer::PLACEHOLDER;
+use super::writer::BlockRow;
+use crate::Error;
+use crate::columns::check_version;
+use crate::columns::decode::ColumnReader;
+use crate::columns::encode::ColumnEncoder;
+use crate::columns::frame_builder::{FrameBuilder, byte_width};
+use crate::columns::lazy_frame::LazyFrame;
+use crate::columns::row_index::RowIndex;
+
+const VERSION: u8 = 1;
+
+/// Reconstructs the log lines of a block on demand. The token columns are decompressed on first use.
+#[derive(Debug)]
+pub struct LineReader<'a> {
+    /// The content of the first frame. `templates` has the range of each template's text in it.
+    content: Vec<u8>,
+    templates: Vec<Range<usize>>,
+    pub(super) row_index: RowIndex,
+    frames: Reader<'a>,
+    /// `None` until the first token is read.
+    pub(super) columns: Option<ColumnReader<'a>>,
+}
+
+fn corrupt() -> Error {
+    Error::corrupt("log block lines are malformed")
+}
+
+impl<'a> LineReader<'a> {
+    /// Opens the lines of the block with this header.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
+    pub fn read(header: &BlockHeader, texts: &'a [u8]) -> Result<Self, Error> {
+        let frames = &mut Reader::new(Reader::new(texts).bytes()?);
+        check_version(frames, VERSION)?;
+        let content = frame::read(frames)?;
+        let input = &mut Reader::new(&content);
+        let verbatim_column = input.u32()?;
+        // The text of template 0 is implicit and not stored.
+        let mut templates: Vec<Range<usize>> = std::iter::once(0..0).collect();
+        let (mut columns, mut ends) = (vec![verbatim_column], vec![1]);
+        for _ in 0..input.count(1)? {
+            let text = input.bytes()?;
+            let end = content.len() - input.rest().len();
+            templates.push(end - text.len()..end);
+            for _ in memchr_iter(PLACEHOLDER as u8, text) {
+                columns.push(input.u32()?);
+            }
+            ends.push(columns.len() as u32);
+        }
+        if columns.iter().any(|column| *column > verbatim_column) {
+            return Err(corrupt());
+        }
+        let width = input.u8()?;
+        let row_index = RowIndex::new((columns, ends), input.rest(), header.row_count(), width)?;
+        Ok(Self { templates, row_index, frames: frames.clone(), columns: None, content })
+    }
+
+    /// Returns the number of templates, including template 0.
+    pub(super) fn template_count(&self) -> usize {
+        self.templates.len()
+    }
+
+    /// Returns the text of a template, including its placeholders.
+    #[inline]
+    pub(super) fn template(&self, template_id: usize) -> &[u8] {
+        if template_id == 0 {
+            &[PLACEHOLDER as u8]
+        } else {
+            &self.content[self.templates[template_id].clone()]
+        }
+    }
+
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
+    /// first row.
+    pub fn seek(&mut self, rows: Range<usize>) {
+        self.row_index.seek(rows);
+    }
+
+    /// Opens the token columns if they are not open yet.
+    pub(super) fn open_columns(&mut self) -> Result<(), Error> {
+        if self.columns.is_none() {
+            let sections = LazyFrame::read_sections(&mut self.frames)?;
+            if !self.frames.is_empty() {
+                return Err(corrupt());
+            }
+            self.columns = Some(ColumnReader::read(sections)?);
+        }
+        Ok(())
+    }
+
+    /// Appends a row's line to `out`. `time_ns` must be the row's timestamp.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the data is corrupt.
+    ///
+    /// # Panics
+    /// Panics if the row is outside the range passed to [`LineReader::seek`].
+    pub fn append_line(&mut self, row: usize, time_ns: i64, out: &mut Vec<u8>) -> Result<(), Error> {
+        self.open_columns()?;
+        let template_id = self.row_index.shape(row);
+        let mut text = if template_id == 0 {
+            &[PLACEHOLDER as u8]
+        } else {
+            &self.content[self.templates[template_id].clone()]
+        };
+        let Some(columns) = &mut self.columns else { return Ok(()) };
+        for (column, position) in self.row_index.row_positions(row) {
+            let (literal, rest) = text.split_at(memchr(PLACEHOLDER as u8, text).ok_or_else(corrupt)?);
+            out.extend_from_slice(literal);
+            columns.append_value(column, position, time_ns, out)?;
+            text = &rest[PLACEHOLDER.len_utf8()..];
+        }
+        out.extend_from_slice(text);
+        Ok(())
+    }
+}
+
+/// Appends the encoded lines of sorted rows.
+pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: &mut Vec<u8>) {
+    let (mut content, mut encoder) = (FrameBuilder::default(), ColumnEncoder::default());
+    let writer = &mut content.writer();
+    writer.u64(templates.columns.len() as u64);
+    writer.u64(templates.templates.len() as u64);
+    for (text, columns) in &templates.templates {
+        writer.str(text);
+        columns.iter().for_each(|column| writer.u64(u64::from(*column)));
+    }
+    let width = byte_width(&templates.row_templates);
+    writer.u8(width);
+    content.push_planes(&templates.row_templates, width);
+    for column in &templates.columns {
+        if column.times.is_empty() || !encoder.push_timestamps(&column.tokens, &column.times) {
+            encoder.push(&column.tokens);
+        }
+    }
+    let verbatim_rows =
+        rows.iter().zip(&templates.row_templates).filter(|(_, template_id)| **template_id == 0);
+    encoder.push(&verbatim_rows.map(|(row, _)| row.line).collect::<Vec<_>>());
+    out.push(VERSION);
+    [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write(out));
+}

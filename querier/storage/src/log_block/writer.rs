@@ -1,0 +1,193 @@
+//! Builds a log block from rows.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use tricord_model::codec::Writer;
+use tricord_model::logs::frame;
+use tricord_model::{Labels, LogRow};
+
+use super::{EncodedLogBlock, LEVEL_LABEL, filter, header, lines, minute_counts, row_times, templates};
+use crate::Error;
+use crate::columns::metadata;
+
+/// A block is full when its log lines and metadata reach this size.
+pub(crate) const MAX_BLOCK_BYTES: usize = 1 << 20;
+/// A block of this size is large enough to be worth a separate read, so it may end early.
+const MIN_BLOCK_BYTES: usize = MAX_BLOCK_BYTES / 4;
+/// A block is also full when it has this many rows.
+const MAX_ROWS: usize = 16 << 10;
+/// The size that each metadata pair adds to a block, excluding its value.
+const PAIR_OVERHEAD_BYTES: usize = 8;
+
+/// Accumulates log rows and encodes them as one block.
+///
+/// Rows may arrive in any order. The block sorts them by stream (in order of first appearance), timestamp and
+/// arrival. The order across blocks is up to the caller, which must push rows in sorted order if it needs
+/// one.
+#[derive(Default)]
+pub struct LogBlockWriter {
+    streams: Vec<Labels>,
+    stream_ids: HashMap<Labels, u32, foldhash::fast::RandomState>,
+    rows: Vec<RowOffsets>,
+    /// Metadata names, indexed by name ID.
+    names: Vec<String>,
+    name_ids: HashMap<String, u32, foldhash::fast::RandomState>,
+    pairs: Vec<(u32, Range<usize>)>,
+    /// All log lines and metadata values, concatenated.
+    text: String,
+}
+
+/// A buffered row. Its ranges refer to the writer's `text` and `pairs`.
+struct RowOffsets {
+    stream: u32,
+    time_ns: i64,
+    line: Range<usize>,
+    pairs: Range<usize>,
+    bytes: u64,
+}
+
+/// A row of the block that is being encoded.
+pub(super) struct BlockRow<'a> {
+    pub(super) stream: u32,
+    pub(super) time_ns: i64,
+    pub(super) line: &'a str,
+    /// The name IDs and values of the row's metadata.
+    pub(super) pairs: &'a [(u32, &'a str)],
+    /// The size of the line and metadata, in bytes.
+    pub(super) bytes: u64,
+    /// The level ID in the header, starting at 1, or 0 if the row has no level.
+    pub(super) level: u32,
+}
+
+impl LogBlockWriter {
+    /// Creates an empty writer.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a row to the block.
+    pub fn push(&mut self, stream: &Labels, row: &LogRow<'_>) {
+        let stream = self.intern_stream(stream);
+        let line = self.append_text(row.line);
+        let first = self.pairs.len();
+        // Consecutive rows usually have the same metadata names, which saves a hash lookup.
+        let previous_pairs = self.rows.last().map_or(0..0, |row| row.pairs.clone());
+        for (index, (name, value)) in row.metadata.iter().enumerate() {
+            let previous_id = self.pairs[previous_pairs.clone()].get(index).map(|(id, _)| *id);
+            let previous_id = previous_id.filter(|id| self.names[*id as usize] == *name);
+            let name = previous_id.unwrap_or_else(|| self.intern_name(name));
+            let value = self.append_text(value);
+            self.pairs.push((name, value));
+        }
+        let (time_ns, bytes) = (row.time_ns, row.bytes());
+        self.rows.push(RowOffsets { stream, time_ns, line, pairs: first..self.pairs.len(), bytes });
+    }
+
+    fn append_text(&mut self, text: &str) -> Range<usize> {
+        self.text.push_str(text);
+        self.text.len() - text.len()..self.text.len()
+    }
+
+    fn intern_stream(&mut self, labels: &Labels) -> u32 {
+        // Consecutive rows usually belong to the same stream.
+        if let Some(last) = self.rows.last()
+            && self.streams[last.stream as usize] == *labels
+        {
+            return last.stream;
+        }
+        *self.stream_ids.entry(labels.clone()).or_insert_with(|| {
+            self.streams.push(labels.clone());
+            self.streams.len() as u32 - 1
+        })
+    }
+
+    fn intern_name(&mut self, name: &str) -> u32 {
+        if let Some(id) = self.name_ids.get(name) {
+            return *id;
+        }
+        self.names.push(name.to_owned());
+        self.name_ids.insert(name.to_owned(), self.names.len() as u32 - 1);
+        self.names.len() as u32 - 1
+    }
+
+    /// Returns whether the block has reached its size or row limit.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.size_bytes() >= MAX_BLOCK_BYTES || self.rows.len() >= MAX_ROWS
+    }
+
+    /// Returns whether the block is large enough to end early. The caller ends it if the following rows are
+    /// unlikely to be read together with it.
+    #[must_use]
+    pub fn has_min_size(&self) -> bool {
+        self.size_bytes() >= MIN_BLOCK_BYTES
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.text.len() + self.pairs.len() * PAIR_OVERHEAD_BYTES
+    }
+
+    /// Returns whether the block has no rows.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Encodes the block and resets the writer.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the block would exceed the limits of the decoder.
+    pub fn finish(&mut self) -> Result<EncodedLogBlock, Error> {
+        let Self { streams, mut rows, names, pairs, text, .. } = std::mem::take(self);
+        let fits_read_limits = text.len() < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
+        if !fits_read_limits || rows.len() > 4 * MAX_ROWS {
+            return Err(Error::Invalid(
+                "log block is too large; finish a block as soon as it is full".to_owned(),
+            ));
+        }
+        rows.sort_by_key(|row| (row.stream, row.time_ns));
+        let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (name, &text[value])).collect();
+        let row = |offsets: &RowOffsets| BlockRow {
+            stream: offsets.stream,
+            time_ns: offsets.time_ns,
+            line: &text[offsets.line.clone()],
+            pairs: &pairs[offsets.pairs.clone()],
+            bytes: offsets.bytes,
+            level: 0,
+        };
+        let mut rows: Vec<BlockRow<'_>> = rows.iter().map(row).collect();
+        let levels = assign_level_ids(&streams, &names, &mut rows);
+        let mut block = EncodedLogBlock::default();
+        header::write(&streams, &levels, &rows, &mut block.header);
+        row_times::write(&rows, &mut block.row_times);
+        minute_counts::write(&names, &rows, &mut block.minute_counts);
+        let (extracted, mut encoded_lines) = (templates::extract_templates(&rows), Vec::new());
+        lines::write(&rows, &extracted, &mut encoded_lines);
+        Writer::new(&mut block.texts).bytes(&encoded_lines);
+        let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
+        metadata::write(&names, &pairs, &mut block.texts, &mut |_, _| {});
+        filter::write(&rows, &extracted, &mut block.filter);
+        Ok(block)
+    }
+}
+
+/// Sets each row's level ID from its stream's label or, if there is none, from its metadata. Returns the
+/// level names in ID order.
+fn assign_level_ids<'a>(streams: &'a [Labels], names: &[String], rows: &mut [BlockRow<'a>]) -> Vec<&'a str> {
+    let labels: Vec<Option<&str>> = streams.iter().map(|labels| labels.get(LEVEL_LABEL)).collect();
+    let level_name_id = names.iter().position(|level_name_id| level_name_id == LEVEL_LABEL);
+    let (mut levels, mut level_ids): (Vec<&str>, HashMap<&str, u32>) = Default::default();
+    for row in rows {
+        let metadata =
+            || row.pairs.iter().find(|(id, _)| Some(*id as usize) == level_name_id).map(|(_, value)| *value);
+        if let Some(level) = labels[row.stream as usize].or_else(metadata) {
+            row.level = *level_ids.entry(level).or_insert_with(|| {
+                levels.push(level);
+                levels.len() as u32
+            });
+        }
+    }
+    levels
+}

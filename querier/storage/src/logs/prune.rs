@@ -1,0 +1,88 @@
+//! Skips the blocks whose Bloom filter rules out a query's required strings.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use tricord_model::ShardId;
+
+use super::reader::{RecordLocation, RecordSource, SelectedBlock};
+use super::{LogsQuery, RequiredStrings};
+use crate::log_block::BloomFilter;
+use crate::shard::ManifestEntry;
+use crate::window::keys::{self, GenerationId, KeySection};
+use crate::{Error, StoreReader};
+
+/// Maps the block numbers of one generation and shard to the index of a source list and the index within that
+/// list.
+type BlockPositions = BTreeMap<u32, (usize, usize)>;
+
+impl StoreReader {
+    /// Removes the blocks that cannot contain the query's required strings from each list of sources.
+    pub(super) fn prune_blocks<'s, 'r: 's>(
+        &self,
+        query: &LogsQuery,
+        lists: impl Iterator<Item = &'s mut Vec<RecordSource<'r>>>,
+    ) -> Result<(), Error> {
+        let mut lists: Vec<_> = lists.collect();
+        let mut generations: BTreeMap<(ShardId, GenerationId), ((i64, ManifestEntry), BlockPositions)> =
+            BTreeMap::new();
+        for (list, sources) in lists.iter().enumerate() {
+            for (index, source) in sources.iter().enumerate() {
+                let RecordLocation::Block(block) = &source.location else { continue };
+                let key = (block.handle.id, block.generation.1.generation(block.generation.0));
+                let (_, blocks) =
+                    generations.entry(key).or_insert_with(|| (block.generation, BlockPositions::new()));
+                blocks.insert(block.number, (list, index));
+            }
+        }
+        let mut is_pruned: Vec<Vec<bool>> = lists.iter().map(|sources| vec![false; sources.len()]).collect();
+        for ((shard, _), (generation, blocks)) in generations {
+            self.check_cancel()?;
+            let reader = self.generation_reader(generation, shard);
+            let key = |number| keys::block(reader.prefix(), KeySection::LogFilters, number);
+            let (Some((first, _)), Some((last, _))) = (blocks.first_key_value(), blocks.last_key_value())
+            else {
+                continue;
+            };
+            let (from, to) = (key(*first), key(last + 1));
+            // One range scan reads the filters in half the time that point reads need.
+            let mut pending = blocks.iter().peekable();
+            reader.scan(keys::INDEX, &from, &to, &mut |key, filter| {
+                if let Some((_, (list, index))) =
+                    pending.next_if(|(number, _)| key.ends_with(&number.to_be_bytes()))
+                    && let RecordLocation::Block(block) = &lists[*list][*index].location
+                {
+                    reader.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
+                    is_pruned[*list][*index] = !may_match(query, filter, block)?;
+                }
+                Ok(pending.peek().is_some())
+            })?;
+            if pending.next().is_some() {
+                return Err(reader.report_corruption("log block filter is missing".to_owned()));
+            }
+        }
+        for (sources, is_pruned) in lists.iter_mut().zip(is_pruned) {
+            let mut is_pruned = is_pruned.into_iter();
+            sources.retain(|source| {
+                let is_pruned = is_pruned.next().unwrap_or_default();
+                if is_pruned && let RecordLocation::Block(block) = &source.location {
+                    block
+                        .streams()
+                        .for_each(|stream| self.record_skipped(stream.rows.len() as u64, stream.bytes));
+                }
+                !is_pruned
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the block's selected streams may have records that contain all required strings.
+fn may_match(query: &LogsQuery, filter: &[u8], block: &SelectedBlock<'_>) -> Result<bool, Error> {
+    let filter = BloomFilter::read_unverified(filter)?;
+    let may_contain = |required: &RequiredStrings| {
+        required.any_of.iter().any(|probe| filter.may_contain(probe))
+            || block.streams().any(|stream| (required.is_in_labels)(&stream.labels))
+    };
+    Ok(query.required_strings.iter().all(may_contain))
+}

@@ -1,0 +1,302 @@
+//! Scans spans in their stored form: as records from memory, columnar blocks or roll-ups. Most queries need
+//! only a few columns, so decoding complete spans would be wasteful.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tricord_model::{SpanRecord, TraceId};
+
+use super::block::{self, BlockPredicate, SpanBlock};
+use super::reader::{SpanSource, range_to_ms};
+use super::rollup::SpanRollup;
+use super::rollup_reader::WindowRollups;
+use super::spans;
+use crate::Error;
+use crate::reader::StoreReader;
+use crate::window::keys::{self, KeySection};
+
+/// A batch of spans in its stored form.
+pub enum SpanBatch<'a> {
+    /// Decoded spans, sorted by trace.
+    Records(&'a [SpanRecord]),
+    /// A columnar block.
+    Block(Box<SpanBlock<'a>>),
+    /// Span counts only.
+    Rollup(&'a SpanRollup),
+}
+
+/// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
+pub struct TraceLocator<'a> {
+    reader: &'a StoreReader,
+    windows: &'a BTreeMap<i64, Vec<SpanSource<'a>>>,
+    window_ms: i64,
+    /// Start of the time range that `windows` covers.
+    from_ms: i64,
+    /// Index of the batch's source among the sources of its window.
+    source_index: usize,
+    /// Whether the batch is part of a roll-up result, which is already deduplicated.
+    is_rolled_up: bool,
+    /// The block's first and last trace, if they may extend into adjacent blocks.
+    boundary_traces: [Option<TraceId>; 2],
+    /// The traces that a compacted generation stores in several runs of blocks. Loaded on first use.
+    scattered_traces: OnceCell<Arc<Vec<TraceId>>>,
+    /// The shard's other sources in the same window (index 0) and in all windows (index 1). Computed on first
+    /// use.
+    other_sources: [OnceCell<Vec<&'a SpanSource<'a>>>; 2],
+}
+
+/// Receives a batch and returns whether to continue the scan.
+pub type SpanBatchVisitor<'v> =
+    &'v mut dyn FnMut(SpanBatch<'_>, &TraceLocator<'_>) -> Result<ControlFlow<()>, Error>;
+
+impl StoreReader {
+    /// Visits the batches with spans that start in `[start_ns, end_ns]`, newest window first, until the
+    /// visitor breaks. A batch may also contain other spans.
+    ///
+    /// `predicate` skips blocks that cannot match, and may allow roll-ups to replace blocks. The
+    /// [`TraceLocator`] searches up to `reach_ns` beyond each end of the range.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
+    pub fn scan_span_batches(
+        &self,
+        (start_ns, end_ns): (u64, u64),
+        reach_ns: u64,
+        predicate: &BlockPredicate,
+        visit: SpanBatchVisitor<'_>,
+    ) -> Result<(), Error> {
+        let search_range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
+        let (from_ms, until_ms) = range_to_ms(search_range.0, search_range.1);
+        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
+        for handle in self.handles.iter() {
+            self.check_cancel()?;
+            self.collect_span_sources(
+                handle,
+                range,
+                search_range,
+                predicate.rollup_resolution(),
+                &mut windows,
+            )?;
+        }
+        let (first_ms, last_ms) = range_to_ms(start_ns, end_ns);
+        let window_len_ms = self.core.config.window_ms;
+        for (window_ms, sources) in windows.iter().rev() {
+            if *window_ms > last_ms || window_ms.saturating_add(window_len_ms) <= first_ms {
+                continue;
+            }
+            let rolled_up = match predicate.rollup_resolution() {
+                Some(resolution) => self.window_rollups(sources, resolution)?,
+                None => BTreeMap::new(),
+            };
+            let new_locator = |source_index, is_rolled_up| TraceLocator {
+                reader: self,
+                windows: &windows,
+                window_ms: *window_ms,
+                from_ms,
+                source_index,
+                is_rolled_up,
+                boundary_traces: [None; 2],
+                scattered_traces: OnceCell::new(),
+                other_sources: Default::default(),
+            };
+            for WindowRollups { rollups, head_spans: spans } in rolled_up.values() {
+                let batches = rollups.iter().map(|rollup| SpanBatch::Rollup(rollup));
+                for batch in batches.chain((!spans.is_empty()).then_some(SpanBatch::Records(spans))) {
+                    if visit(batch, &new_locator(0, true))?.is_break() {
+                        return Ok(());
+                    }
+                }
+            }
+            for (source_index, source) in sources.iter().enumerate() {
+                if rolled_up.contains_key(&source.shard()) {
+                    continue;
+                }
+                let mut locator = new_locator(source_index, false);
+                let mut should_continue = true;
+                match source {
+                    SpanSource::Head(_, spans) => {
+                        should_continue = visit(SpanBatch::Records(spans), &locator)?.is_continue()
+                    }
+                    // Already visited as a roll-up.
+                    SpanSource::HeadRollup(..) => {}
+                    SpanSource::Disk(handle, generation, window_index, sampling) => {
+                        let disk = self.generation_reader(*generation, handle.id);
+                        let reads_error_blocks = predicate.is_errors_only()
+                            && disk.has_block(KeySection::FailedSpans, *window_index)?;
+                        let section =
+                            if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
+                        let (from, to) = disk.block_range(section, *window_index);
+                        let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
+                            self.check_cancel()?;
+                            if block.is_empty() {
+                                return Ok(true);
+                            }
+                            let bounds = spans::bounds(block)?;
+                            let is_legacy = spans::is_legacy(block);
+                            if bounds.max_ns < start_ns.max(predicate.min_start_ns())
+                                || bounds.min_ns > end_ns
+                            {
+                                return Ok(true);
+                            }
+                            self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
+                            let sampled_block;
+                            let (block, is_legacy) = if sampling.is_empty() {
+                                (block, is_legacy)
+                            } else {
+                                // Apply the pending sampling, as compaction will.
+                                sampled_block = block::apply_sampling(block, sampling)?;
+                                match &sampled_block {
+                                    Some(sampled_block) => (&sampled_block[..], false),
+                                    None => return Ok(true),
+                                }
+                            };
+                            let flow = if is_legacy {
+                                let spans = spans::decode(block)?;
+                                locator.boundary_traces =
+                                    [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
+                                visit(SpanBatch::Records(&spans), &locator)?
+                            } else {
+                                let block = Box::new(SpanBlock::read(block)?);
+                                locator.boundary_traces = block.boundary_traces();
+                                visit(SpanBatch::Block(block), &locator)?
+                            };
+                            should_continue = flow.is_continue();
+                            Ok(should_continue)
+                        };
+                        let candidates = if reads_error_blocks {
+                            None
+                        } else {
+                            disk.candidate_blocks(predicate, *window_index)?
+                        };
+                        match candidates {
+                            None => disk.scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block))?,
+                            Some(numbers) => {
+                                for number in numbers {
+                                    let block = disk.required_block(keys::DATA, KeySection::Spans, number)?;
+                                    if !disk.attribute_corruption(visit_block(&block))? {
+                                        break;
+                                    }
+                                }
+                            }
+                        }
+                    }
+                }
+                if !should_continue {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'a> TraceLocator<'a> {
+    /// Returns the batch's window in nanoseconds. All of its spans start within this range, and no span in a
+    /// subsequent batch starts after it.
+    #[must_use]
+    pub fn window_ns(&self) -> Range<u64> {
+        let end_ms = self.window_ms.saturating_add(self.reader.core.config.window_ms);
+        let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
+        nanos(self.window_ms)..nanos(end_ms)
+    }
+
+    /// Returns whether no other batch has spans of a trace. Set `all_windows` if the query needs the complete
+    /// trace. To rule out duplicate spans, it is enough to check the batch's own window.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt.
+    pub fn is_only_in_batch(&self, id: &TraceId, all_windows: bool) -> Result<bool, Error> {
+        if self.is_rolled_up {
+            return Ok(true);
+        }
+        if self.boundary_traces.contains(&Some(*id)) {
+            return Ok(false);
+        }
+        let Some(own_source) =
+            self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index))
+        else {
+            return Ok(false);
+        };
+        if let SpanSource::Disk(handle, generation, Some(_), _) = own_source {
+            let scattered_traces = match self.scattered_traces.get() {
+                Some(scattered_traces) => scattered_traces,
+                None => {
+                    let loaded = self.reader.generation_reader(*generation, handle.id).scattered_traces()?;
+                    self.scattered_traces.get_or_init(|| loaded)
+                }
+            };
+            if scattered_traces.binary_search(id).is_ok() {
+                return Ok(false);
+            }
+        }
+        for source in self.other_sources[usize::from(all_windows)]
+            .get_or_init(|| self.find_other_sources(own_source, all_windows))
+        {
+            let has_trace = match source {
+                SpanSource::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
+                // This variant is always the only source of its window.
+                SpanSource::HeadRollup(..) => false,
+                SpanSource::Disk(handle, generation, ..) => {
+                    let disk = self.reader.generation_reader(*generation, handle.id);
+                    // A trace that sampling dropped has an empty block list.
+                    disk.get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+                        .is_some_and(|blocks| !blocks.is_empty())
+                }
+            };
+            if has_trace {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether a trace of this batch may have spans before the time range that
+    /// [`TraceLocator::is_only_in_batch`] checks. Costs one index lookup per older generation of the batch's
+    /// shard.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt.
+    pub fn has_older_spans(&self, id: &TraceId) -> Result<bool, Error> {
+        let reader = self.reader;
+        let own_source = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index));
+        let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = own_source else {
+            return Ok(false);
+        };
+        let generations = {
+            let shard = reader.lock_shard(handle)?;
+            if let Some(tenant) = shard.registry.find_tenant(&reader.tenant) {
+                let memtables =
+                    shard.windows.range(..self.from_ms).flat_map(|(_, window)| window.memtables());
+                let mut tables = memtables.filter_map(|memtable| memtable.tables.traces.spans.get(&tenant));
+                if tables.any(|traces| traces.contains_key(id)) {
+                    return Ok(true);
+                }
+            }
+            reader.intact_span_generations(&shard)
+        };
+        for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
+            let disk = reader.generation_reader(generation, handle.id);
+            if disk
+                .get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+                .is_some_and(|blocks| !blocks.is_empty())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the other sources of the same shard. A trace never spans shards.
+    fn find_other_sources(&self, own_source: &SpanSource<'_>, all_windows: bool) -> Vec<&'a SpanSource<'a>> {
+        let windows =
+            self.windows.iter().filter(|(window_ms, _)| all_windows || **window_ms == self.window_ms);
+        let sources = windows.flat_map(|(_, sources)| sources);
+        sources
+            .filter(|source| source.shard() == own_source.shard() && !source.is_same_source(own_source))
+            .collect()
+    }
+}

@@ -1,0 +1,298 @@
+//! Tracks the WAL entries of a shard whose spans still have to be counted for span metrics.
+//!
+//! Period-end entries divide the WAL into periods. The metrics of a period depend only on its entries and
+//! those of the previous [`LOOKBACK_PERIODS`] periods. A new primary can therefore recompute what its
+//! predecessor may not have delivered. The WAL keeps these entries until a later period end confirms the
+//! delivery.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use tricord_model::{Epoch, Seq, ShardId, Tenant, span_note};
+
+use super::entry_metadata::EntryMetadata;
+use crate::shard::payload::{NonSeriesSections, PayloadReader, PayloadWriter};
+use crate::{Error, Store, ValidatedBatch};
+
+/// The number of earlier periods that affect the metrics of a period.
+const LOOKBACK_PERIODS: usize = 2;
+/// A larger backlog means that nothing is consuming it. It is then discarded, so that the WAL can be trimmed.
+const MAX_BACKLOG_BYTES: u64 = 64 << 20;
+
+/// Size limit for the payloads cached since the last poll. Other entries are read from the WAL.
+const MAX_RECENT_BYTES: u64 = 8 << 20;
+
+/// The WAL entries of a shard that span metrics still need.
+#[derive(Debug, Default)]
+pub(crate) struct SpanMetricsBacklog {
+    /// The sequence number and size in bytes of each entry with spans.
+    entries: VecDeque<(Seq, u64)>,
+    bytes: u64,
+    /// Entries that end a period.
+    period_ends: VecDeque<Seq>,
+    /// The period end up to which all metrics have been delivered.
+    delivered: Seq,
+    /// The last entry that ended a period.
+    last_period_end: Seq,
+    recent: RecentEntries,
+}
+
+/// Cache of the newest payloads, because reading them from the WAL would cost more than counting their spans.
+#[derive(Debug, Default)]
+struct RecentEntries {
+    payloads: VecDeque<(Seq, Bytes)>,
+    bytes: u64,
+    /// Whether the consumer has polled in the current period.
+    was_polled: bool,
+    /// Whether the consumer has polled in the current or previous period. Otherwise nothing is cached.
+    is_enabled: bool,
+}
+
+impl RecentEntries {
+    fn push(&mut self, seq: Seq, payload: &Bytes) {
+        if self.is_enabled && self.bytes + payload.len() as u64 <= MAX_RECENT_BYTES {
+            self.bytes += payload.len() as u64;
+            self.payloads.push_back((seq, payload.clone()));
+        }
+    }
+
+    fn take(&mut self) -> VecDeque<(Seq, Bytes)> {
+        (self.was_polled, self.is_enabled, self.bytes) = (true, true, 0);
+        std::mem::take(&mut self.payloads)
+    }
+
+    fn end_period(&mut self) {
+        self.is_enabled = std::mem::take(&mut self.was_polled);
+        if !self.is_enabled {
+            *self = Self::default();
+        }
+    }
+}
+
+/// A WAL entry that is relevant to span metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SpanEntry {
+    /// A tenant's encoded spans, to be read with [`SpansView`](tricord_model::SpansView).
+    Spans(Tenant, Bytes),
+    /// The end of a period, with the epoch in which it was written.
+    PeriodEnd(Epoch),
+}
+
+impl SpanMetricsBacklog {
+    /// Records an entry with spans.
+    pub(crate) fn push_spans(&mut self, seq: Seq, payload: &Bytes) {
+        self.recent.push(seq, payload);
+        self.entries.push_back((seq, payload.len() as u64));
+        self.bytes += payload.len() as u64;
+        if self.bytes > MAX_BACKLOG_BYTES {
+            let recent = std::mem::take(&mut self.recent);
+            *self = Self {
+                delivered: self.delivered,
+                last_period_end: self.last_period_end,
+                recent,
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Records a period end, and drops the entries that no undelivered period depends on.
+    pub(crate) fn end_period(&mut self, seq: Seq, delivered: Seq) {
+        self.recent.end_period();
+        self.delivered = self.delivered.max(delivered);
+        self.last_period_end = seq;
+        self.period_ends.push_back(seq);
+        let delivered_count = self.period_ends.partition_point(|end| *end <= self.delivered);
+        // Keep one extra period end, which marks the start of the first period that is still needed.
+        self.period_ends.drain(..delivered_count.saturating_sub(LOOKBACK_PERIODS + 1));
+        if delivered_count > LOOKBACK_PERIODS {
+            let begin = self.period_ends.front().copied().unwrap_or_default();
+            let obsolete = self.entries.partition_point(|(seq, _)| *seq <= begin);
+            self.bytes -= self.entries.drain(..obsolete).map(|(_, bytes)| bytes).sum::<u64>();
+        }
+        if self.entries.is_empty() {
+            self.period_ends.clear();
+        }
+    }
+
+    /// Returns the entry up to which span metrics no longer need the WAL, or `None` if the backlog is empty.
+    pub(crate) fn trim_point(&self) -> Option<Seq> {
+        let first = self.entries.front()?.0;
+        let first = self.period_ends.front().map_or(first, |end| first.min(*end));
+        Some(Seq(first.0.saturating_sub(1)))
+    }
+
+    /// Returns the entries in `(after, through]` with their sizes. Period ends have size 0.
+    fn entries_between(&self, after: Seq, through: Seq) -> Vec<(Seq, u64)> {
+        let period_ends = self.period_ends.iter().map(|end| (*end, 0));
+        let mut all: Vec<_> = self.entries.iter().copied().chain(period_ends).collect();
+        all.retain(|(seq, _)| *seq > after && *seq <= through);
+        all.sort_unstable();
+        all
+    }
+}
+
+impl Store {
+    /// Returns whether a shard has spans that are uncounted or that affect later periods. Returns `false` for
+    /// a fenced shard, because its delivery state may be incomplete.
+    #[must_use]
+    pub fn has_spans_to_count(&self, shard: ShardId) -> bool {
+        self.core.find(shard).is_some_and(|handle| {
+            let state = handle.state.read();
+            state.corruption.is_none() && !state.span_metrics_backlog.entries.is_empty()
+        })
+    }
+
+    /// Returns the period end up to which a shard's span metrics have been delivered.
+    #[must_use]
+    pub fn span_metrics_delivered(&self, shard: ShardId) -> Seq {
+        self.core.find(shard).map_or(Seq(0), |handle| handle.state.read().span_metrics_backlog.delivered)
+    }
+
+    /// Returns the last applied entry that ended a period of the shard, or 0. Does not wait for the WAL
+    /// replay.
+    #[must_use]
+    pub fn last_span_period_end(&self, shard: ShardId) -> Seq {
+        self.core
+            .shards
+            .find(shard)
+            .map_or(Seq(0), |handle| handle.state.read().span_metrics_backlog.last_period_end)
+    }
+
+    /// Returns the committed entries after `after` that are relevant to span metrics, up to about `max_bytes`
+    /// but at least one.
+    ///
+    /// # Errors
+    /// [`Error`] if the WAL is corrupt or cannot be read.
+    pub fn spans_to_count(
+        &self,
+        shard: ShardId,
+        after: Seq,
+        max_bytes: u64,
+    ) -> Result<Vec<(Seq, SpanEntry)>, Error> {
+        let Some(handle) = self.core.find(shard) else { return Ok(Vec::new()) };
+        let (pending, mut recent) = {
+            let mut state = handle.state.write();
+            if state.corruption.is_some() {
+                return Ok(Vec::new());
+            }
+            (
+                state.span_metrics_backlog.entries_between(after, state.committed),
+                state.span_metrics_backlog.recent.take(),
+            )
+        };
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for (seq, size) in pending {
+            if bytes > 0 && bytes + size > max_bytes {
+                break;
+            }
+            bytes += size;
+            while recent.front().is_some_and(|(first, _)| *first < seq) {
+                recent.pop_front();
+            }
+            if let Some((_, payload)) = recent.front().filter(|(first, _)| *first == seq) {
+                found.extend(decode_span_entry(payload, Epoch::default())?.map(|entry| (seq, entry)));
+                continue;
+            }
+            let entries = self.entries(shard, Seq(seq.0.saturating_sub(1)), 1)?;
+            // The entry has since been truncated or trimmed from the WAL.
+            let Some(entry) = entries.into_iter().flatten().next().filter(|entry| entry.seq == seq) else {
+                break;
+            };
+            found.extend(decode_span_entry(&entry.payload, entry.epoch)?.map(|entry| (seq, entry)));
+        }
+        Ok(found)
+    }
+
+    /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
+    /// `delivered`.
+    #[must_use]
+    pub fn span_period_end_entry(&self, delivered: Seq) -> ValidatedBatch {
+        ValidatedBatch { payload: period_end_payload(delivered, None), ..ValidatedBatch::default() }
+    }
+}
+
+fn period_end_payload(delivered: Seq, epoch: Option<Epoch>) -> Bytes {
+    let mut others = NonSeriesSections::default();
+    let [spans, ..] = &mut others.events;
+    *spans = EntryMetadata::PeriodEnd { delivered, epoch }.to_span_section().into();
+    PayloadWriter::default().finish(&Tenant::self_monitoring(), &others)
+}
+
+/// Returns the payload of a backup's entry as it is restored: the end of a period keeps its original `epoch`.
+pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
+    /// An entry that ends a period is much smaller than this, so larger entries need no decoding.
+    const MAX_PERIOD_END_BYTES: usize = 256;
+    match (payload.len() <= MAX_PERIOD_END_BYTES).then(|| decode_metadata(&payload)) {
+        Some(Ok((_, _, Some(EntryMetadata::PeriodEnd { delivered, epoch: None })))) => {
+            period_end_payload(delivered, Some(epoch))
+        }
+        _ => payload,
+    }
+}
+
+impl EntryMetadata {
+    /// Encodes a span section with this metadata and no spans.
+    pub(crate) fn to_span_section(&self) -> Vec<u8> {
+        tricord_model::encode_spans_with_note(&[], &self.encode())
+    }
+}
+
+/// Decodes a payload for span metrics. `epoch` is used only for period ends.
+fn decode_span_entry(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
+    Ok(match decode_metadata(bytes)? {
+        (tenant, spans, Some(EntryMetadata::CountSpans(_))) => Some(SpanEntry::Spans(tenant, spans)),
+        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, .. })) => {
+            Some(SpanEntry::PeriodEnd(original.unwrap_or(epoch)))
+        }
+        _ => None,
+    })
+}
+
+/// Decodes a payload's tenant, its span section, and the metadata in that section.
+fn decode_metadata(bytes: &Bytes) -> Result<(Tenant, Bytes, Option<EntryMetadata>), Error> {
+    let mut payload = PayloadReader::new(bytes)?;
+    let tenant = payload.tenant.clone();
+    let mut samples = Vec::new();
+    while payload.next_single_sample()?.is_some() || payload.next(&mut samples)?.is_some() {}
+    let others = payload.finish()?;
+    let [spans, ..] = &others.events;
+    let metadata = span_note(spans.as_slice()).map(EntryMetadata::decode).transpose()?;
+    Ok((tenant, bytes.slice_ref(spans.as_slice()), metadata))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_entries_until_dependent_periods_are_delivered() {
+        let mut backlog = SpanMetricsBacklog::default();
+        assert_eq!(backlog.trim_point(), None);
+        let payload = Bytes::from_static(&[0; 10]);
+        backlog.push_spans(Seq(5), &payload);
+        backlog.end_period(Seq(6), Seq(0));
+        backlog.push_spans(Seq(8), &payload);
+        assert_eq!(backlog.trim_point(), Some(Seq(4)));
+        assert_eq!(backlog.entries_between(Seq(5), Seq(8)), [(Seq(6), 0), (Seq(8), 10)]);
+        // The first period is delivered, but the next two still depend on it.
+        backlog.end_period(Seq(9), Seq(6));
+        backlog.end_period(Seq(10), Seq(9));
+        assert_eq!(backlog.trim_point(), Some(Seq(4)));
+        backlog.end_period(Seq(11), Seq(10));
+        assert_eq!(backlog.trim_point(), Some(Seq(5)), "entry 6 marks the start of the second period");
+        assert_eq!(backlog.entries, [(Seq(8), 10)]);
+        // Without new spans, the backlog drains.
+        backlog.end_period(Seq(12), Seq(11));
+        assert_eq!((backlog.trim_point(), backlog.period_ends.len(), backlog.bytes), (None, 0, 0));
+    }
+
+    #[test]
+    fn backlog_is_limited_without_a_consumer() {
+        let mut backlog = SpanMetricsBacklog::default();
+        let large = Bytes::from(vec![0; 1 << 20]);
+        backlog.recent.take();
+        (1..100).for_each(|seq| backlog.push_spans(Seq(seq), &large));
+        assert!(backlog.bytes <= MAX_BACKLOG_BYTES && backlog.trim_point() > Some(Seq(50)));
+        assert!(backlog.recent.bytes <= MAX_RECENT_BYTES);
+    }
+}

@@ -1,0 +1,281 @@
+//! Generates the human-readable text of the cluster status: the headline, the notes and each shard's pending
+//! steps.
+
+use std::collections::HashSet;
+
+use crate::disk::{DiskPressure, DiskUsage};
+use crate::format::{format_bytes, format_count, format_count_with_verb, group_digits};
+use crate::{ClusterView, HealthLevel, NodeView, ShardState, ShardView};
+
+/// Sets the health level, headline and notes of an otherwise complete view.
+pub(super) fn summarize(view: &mut ClusterView, upgrade_blockers: &[String], restoring: Option<&str>) {
+    let mut messages = Vec::from_iter(restoring.map(restore_message));
+    messages.extend(shard_messages(view));
+    messages.extend(disk_messages(view));
+    messages.extend(dead_nodes_message(view));
+    messages.extend(rebuild_countdown_message(view));
+    messages.extend(unreachable_members_message(view));
+    messages.extend(view.nodes.iter().filter_map(drain_message));
+    messages.extend(pending_replicas_message(view));
+    messages.extend(missing_zone_message(view));
+    messages.extend(upgrade_message(upgrade_blockers));
+    let level = messages.iter().map(|(level, _)| *level).max().unwrap_or(HealthLevel::Ok);
+    if level == HealthLevel::Ok {
+        let text = format!(
+            "everything is in sync: {} with {} each",
+            format_count(view.shards.len(), "shard"),
+            format_count(view.replicas, "replica")
+        );
+        messages.insert(0, (HealthLevel::Ok, text));
+    }
+    // Most severe first. The sort is stable, so messages of equal severity keep the order above.
+    messages.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
+    let mut sorted = messages.into_iter().map(|(_, text)| text);
+    view.level = level;
+    view.headline = sorted.next().unwrap_or_default();
+    view.notes = sorted.collect();
+}
+
+fn restore_message(backup: &str) -> (HealthLevel, String) {
+    let text = format!(
+        "backup {backup} is being restored, so writes and queries are rejected; if `tricord cluster restore` was \
+         interrupted, run it again"
+    );
+    (HealthLevel::Trouble, text)
+}
+
+fn shard_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
+    if view.shards.iter().all(|shard| shard.in_sync.is_empty()) {
+        let alive = view.nodes.iter().filter(|node| node.stores && node.alive).count();
+        let text = format!(
+            "no shards are placed yet: {} alive, and a write needs {}",
+            format_count_with_verb(alive, "data node"),
+            format_count(view.min_insync, "replica")
+        );
+        return vec![(HealthLevel::Trouble, text)];
+    }
+    let mut messages = Vec::new();
+    let mut report = |state: ShardState, level: HealthLevel, text: &dyn Fn(usize) -> String| {
+        let count = view.count(state);
+        if count > 0 {
+            messages.push((level, text(count)));
+        }
+    };
+    report(ShardState::Down, HealthLevel::Trouble, &|count| {
+        format!("{} down: no in-sync replica is alive", format_count_with_verb(count, "shard"))
+    });
+    report(ShardState::ReadOnly, HealthLevel::Trouble, &|count| {
+        let needed = format_count(view.min_insync, "replica");
+        format!(
+            "writes have stopped on {}: a write needs {needed} alive and in sync",
+            format_count(count, "shard")
+        )
+    });
+    report(ShardState::NoPrimary, HealthLevel::Trouble, &|count| {
+        format!("writes are blocked on {}: no live primary yet", format_count(count, "shard"))
+    });
+    report(ShardState::Degraded, HealthLevel::Degraded, &|count| {
+        let verb = if count == 1 { "is" } else { "are" };
+        let target = view.replicas;
+        format!(
+            "{} {verb} under-replicated: fewer than {target} replicas are alive and in sync",
+            format_count(count, "shard")
+        )
+    });
+    messages
+}
+
+fn dead_nodes_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let is_drained = |node: &&NodeView| node.drain.as_ref().is_some_and(|drain| drain.left == 0);
+    let dead = view.nodes.iter().filter(|node| node.stores && !node.alive && !is_drained(node));
+    let dead: Vec<String> = dead.map(|node| node.id.to_string()).collect();
+    let text = match dead.as_slice() {
+        [] => return None,
+        [id] => format!("data node {id} is unreachable"),
+        _ => format!("data nodes {} are unreachable", dead.join(", ")),
+    };
+    Some((HealthLevel::Degraded, text))
+}
+
+/// Reports when the replicas of unreachable nodes will be rebuilt elsewhere, and how to start that sooner.
+fn rebuild_countdown_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let is_awaited = |node: &&NodeView| {
+        node.stores
+            && node.copies + node.joining + node.waiting > 0
+            && node.gone_in_ms.is_some_and(|ms| ms > 0)
+    };
+    let absent: Vec<&NodeView> = view.nodes.iter().filter(is_awaited).collect();
+    let next = absent.iter().min_by_key(|node| node.gone_in_ms)?;
+    let ids = absent.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ");
+    let subject = if absent.len() == 1 { format!("node {ids}") } else { format!("nodes {ids}") };
+    let has_replica = |shard: &ShardView, node: &NodeView| {
+        [&shard.in_sync, &shard.joining, &shard.waiting].iter().any(|nodes| nodes.contains(&node.id))
+    };
+    let usable: Vec<&NodeView> =
+        view.nodes.iter().filter(|node| node.stores && node.alive && !node.draining).collect();
+    let can_rebuild = |shard: &ShardView| {
+        absent.iter().any(|node| has_replica(shard, node))
+            && !usable.iter().all(|node| has_replica(shard, node))
+    };
+    let text = if !view.shards.iter().any(can_rebuild) {
+        format!(
+            "no other data node can take the replicas of {subject}: restart {} or add a data node; if a \
+             node is permanently lost, run `tricord cluster gone {}`",
+            if absent.len() == 1 { "it" } else { "them" },
+            next.id
+        )
+    } else {
+        format!(
+            "the replicas of {subject} will be rebuilt on other data nodes in {}; if a node is \
+             permanently lost, run `tricord cluster gone {}` to start now",
+            format_duration(next.gone_in_ms.unwrap_or(0)),
+            next.id
+        )
+    };
+    Some((HealthLevel::Degraded, text))
+}
+
+/// Warns if only some of the data nodes have a zone.
+fn missing_zone_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let nodes = || view.nodes.iter().filter(|node| node.stores && node.alive);
+    let unzoned: Vec<String> =
+        nodes().filter(|node| node.zone.is_empty()).map(|node| node.id.to_string()).collect();
+    if unzoned.is_empty() || unzoned.len() == nodes().count() {
+        return None;
+    }
+    let text = format!(
+        "{} {} no zone although other data nodes do, so replicas of a shard may share a failure domain; \
+         set --zone",
+        if unzoned.len() == 1 { "data node" } else { "data nodes" }.to_owned() + " " + &unzoned.join(", "),
+        if unzoned.len() == 1 { "has" } else { "have" },
+    );
+    Some((HealthLevel::Working, text))
+}
+
+/// Reports what prevents the cluster from moving to a newer format level.
+fn upgrade_message(upgrade_blockers: &[String]) -> Option<(HealthLevel, String)> {
+    let (first, others) = upgrade_blockers.split_first()?;
+    let others = match others.len() {
+        0 => String::new(),
+        count => format!(", and {count} more"),
+    };
+    Some((HealthLevel::Working, format!("the upgrade is not complete: {first}{others}")))
+}
+
+/// Warns about disks that are full or nearly full.
+fn disk_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
+    let disk = |node: &NodeView| {
+        let (free, used) = (node.disk_free_bytes?, node.disk_used_bytes?);
+        DiskUsage::from_reported(node.disk_total_bytes.unwrap_or(0), free, used)
+    };
+    let alive = view.nodes.iter().filter(|node| node.stores && node.alive);
+    let disks: Vec<(u64, DiskUsage)> = alive.filter_map(|node| Some((node.id, disk(node)?))).collect();
+    let describe = |pressure: DiskPressure, level: HealthLevel, condition: &str, advice: &str| {
+        let matching: Vec<&(u64, DiskUsage)> =
+            disks.iter().filter(|(_, disk)| disk.pressure() == pressure).collect();
+        let describe_free = |(id, disk): &&(u64, DiskUsage)| match disk.total {
+            0 => format!("node {id} has {} left", format_bytes(disk.free)),
+            total => format!("node {id} has {} of {} left", format_bytes(disk.free), format_bytes(total)),
+        };
+        let free_space = matching.iter().map(describe_free).collect::<Vec<_>>().join(", ");
+        let subject = if matching.len() == 1 { "the disk of a data node" } else { "the disks of data nodes" };
+        let verb = if matching.len() == 1 { "is" } else { "are" };
+        (!matching.is_empty())
+            .then(|| (level, format!("{subject} {verb} {condition}: {free_space}; {advice}")))
+    };
+    let full =
+        describe(DiskPressure::Full, HealthLevel::Trouble, "full", "free up space, or writes will fail");
+    let low = describe(
+        DiskPressure::NearlyFull,
+        HealthLevel::Degraded,
+        "nearly full",
+        "free up space or add a data node",
+    );
+    full.into_iter().chain(low).collect()
+}
+
+fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let unreachable_count = view.members.iter().filter(|member| member.answers == Some(false)).count();
+    let verb = if unreachable_count == 1 { "is" } else { "are" };
+    let total = format_count(view.members.len(), "metadata member");
+    (unreachable_count > 0)
+        .then(|| (HealthLevel::Degraded, format!("{unreachable_count} of {total} {verb} unreachable")))
+}
+
+fn drain_message(node: &NodeView) -> Option<(HealthLevel, String)> {
+    let (id, drain) = (node.id, node.drain.as_ref()?);
+    if drain.left == 0 {
+        let text = match node.alive {
+            true => format!("node {id} is drained and can be shut down"),
+            false => format!("node {id} is drained and shut down"),
+        };
+        return Some((HealthLevel::Ok, text));
+    }
+    let mut text =
+        format!("node {id} is draining: {} of {} left", drain.left, format_count(drain.of, "replica"));
+    if !drain.waits_for.is_empty() {
+        text.push_str("; ");
+        text.push_str(&drain.waits_for);
+    }
+    Some((HealthLevel::Working, text))
+}
+
+fn pending_replicas_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let text = match (view.copies_joining, view.copies_waiting) {
+        (0, 0) => return None,
+        (joining, 0) => format!("{} catching up", format_count_with_verb(joining, "replica")),
+        (0, waiting) => format!("{} waiting to be created", format_count_with_verb(waiting, "replica")),
+        (joining, waiting) => {
+            format!(
+                "{} catching up, {} more queued",
+                format_count_with_verb(joining, "replica"),
+                group_digits(waiting)
+            )
+        }
+    };
+    Some((HealthLevel::Working, text))
+}
+
+/// Lists a shard's unreachable replicas and the replicas that remain to be added or removed.
+pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>) -> Vec<String> {
+    let mut messages = Vec::new();
+    for node in shard.in_sync.iter().filter(|node| !alive.contains(node)) {
+        messages.push(format!("node {node} is unreachable"));
+    }
+    messages.extend(shard.joining.iter().map(|node| join_progress(shard, *node, alive.contains(node))));
+    for node in &shard.waiting {
+        messages.push(match alive.contains(node) {
+            true => format!("node {node} is queued to receive a replica"),
+            false => format!("node {node} is unreachable"),
+        });
+    }
+    for node in &shard.leaving {
+        messages.push(format!("then the replica on node {node} is removed"));
+    }
+    messages
+}
+
+/// Describes the progress of a joining replica.
+fn join_progress(shard: &ShardView, node: u64, is_alive: bool) -> String {
+    if !is_alive {
+        return format!("node {node} is unreachable");
+    }
+    if let Some(received) = shard.arrived_bytes.get(&node) {
+        return format!("node {node} is receiving a snapshot: {} so far", format_bytes(*received));
+    }
+    match shard.lag.get(&node).copied().flatten() {
+        Some(0) => format!("node {node} is about to be in sync"),
+        Some(1) => format!("node {node} is catching up: 1 entry behind"),
+        Some(lag) => format!("node {node} is catching up: {} entries behind", group_digits(lag)),
+        None => format!("node {node} is catching up"),
+    }
+}
+
+/// Formats a duration, rounded up: `40 s`, `14 min`, `3 h`.
+fn format_duration(ms: u64) -> String {
+    match ms.div_ceil(1_000) {
+        seconds if seconds < 120 => format!("{seconds} s"),
+        seconds if seconds < 7_200 => format!("{} min", seconds.div_ceil(60)),
+        seconds => format!("{} h", seconds.div_ceil(3_600)),
+    }
+}
