@@ -22,9 +22,6 @@ use crate::permissions::Permissions;
 use crate::refresh::{RefreshFuture, Refresher, spawn_background};
 use crate::rejection::AuthRejection;
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::web::oidc";
-
 /// The age after which cached keys are refreshed.
 const JWKS_TTL: Duration = Duration::from_secs(300);
 /// The tolerated clock skew, in seconds.
@@ -170,7 +167,7 @@ impl Oidc {
     /// Logs why a token was rejected, at a limited rate. `reason` must not contain any part of the token.
     fn log_rejection(&self, reason: &str) {
         if let Some(suppressed) = self.rejection_log.should_log() {
-            tracing::warn!(target: LOG_TARGET, reason, suppressed, "OIDC token rejected");
+            tracing::warn!(reason, suppressed, "OIDC token rejected");
         }
     }
 
@@ -259,7 +256,7 @@ async fn renew(
             }
             Err(error) => {
                 let issuer = redact_url(&config.issuer);
-                tracing::warn!(target: LOG_TARGET, issuer, error, "the identity provider gives no keys");
+                tracing::warn!(issuer, error, "the identity provider gives no keys");
                 false
             }
         }

@@ -33,9 +33,6 @@ use tls_accept::MaybeTlsStream;
 
 pub use wrong_protocol::{grpc_only, grpc_unimplemented, is_grpc};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::server";
-
 /// The limits and timeouts of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
@@ -175,7 +172,7 @@ async fn serve_routes(
             Err(error) if is_passing(&error) => {
                 // The usual cause is running out of file descriptors. Wait for connections to close instead
                 // of spinning.
-                tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -210,7 +207,6 @@ async fn serve_routes(
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.drain_timeout, drained).await.is_err() {
         tracing::warn!(
-            target: LOG_TARGET,
             connections = connections.len(),
             "connections still busy after the drain time are cut"
         );
@@ -248,7 +244,6 @@ impl ListenerState {
             result = connection.as_mut() => result,
             overdue = waiting.too_long(&limits, || room.available_permits() <= limits.connections / 8) => match overdue {
                 TimeoutKind::Head => return tracing::debug!(
-                    target: LOG_TARGET,
                     "a request's head did not end: its connection is closed"
                 ),
                 TimeoutKind::Idle => {
@@ -263,7 +258,7 @@ impl ListenerState {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(target: LOG_TARGET, error, "connection ended");
+            tracing::debug!(error, "connection ended");
         }
     }
 }
@@ -310,7 +305,6 @@ fn speaks_tls() {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {
         tracing::warn!(
-            target: LOG_TARGET,
             others,
             "a client speaks TLS to a port without it: give it http:// (an OpenTelemetry Collector `tls: {{insecure: true}}`)"
         );

@@ -24,9 +24,6 @@ pub(crate) use line::LineLayer;
 pub(crate) use span::SpanLayer;
 pub use span::{SpanBuffer, current_trace_id, current_traceparent, is_collecting_spans};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::telemetry";
-
 /// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
 ///
 /// Fields with a meaning: `traceparent` (W3C; continues the caller's trace), `tenant` (no span is made for the tenant
@@ -125,7 +122,7 @@ async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, w
     };
     // If the whole cluster is stopping, no node accepts the last write. It must not delay the shutdown.
     if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, rest).await.is_err() {
-        tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
+        tracing::debug!("the last own telemetry was not taken in time");
     }
 }
 

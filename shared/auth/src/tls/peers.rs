@@ -23,9 +23,6 @@ use super::certificates::names;
 use super::{Certificate, Key};
 use crate::error::{WebConfigError, wrong};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::web::peers";
-
 /// The total timeout for connecting to any of a host's addresses. The caller's timeout is slightly longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
@@ -148,7 +145,6 @@ impl PeerTls {
             Err(error) if self.is_optional => {
                 if !speaks_plain(&error) {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         %error, host, port,
                         "a process of the cluster is called without TLS, as a certificate is refused: mend that before \
                          client_auth_type becomes RequireAndVerifyClientCert"
@@ -158,7 +154,6 @@ impl PeerTls {
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %error,
                     host,
                     port,

@@ -16,9 +16,6 @@ use tricord_auth::{Authenticator, Roles};
 
 use super::wrong_protocol::is_grpc;
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::server::answering";
-
 /// Returns the current router.
 pub(super) type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
 
@@ -68,7 +65,7 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
 }
 
 fn http_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a request handler panicked");
+    tracing::error!(panic = panic_text(panic), "a request handler panicked");
     let body = r#"{"status":"error","errorType":"internal","error":"internal error: this is a bug, see the server's log"}"#;
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
@@ -77,7 +74,7 @@ fn http_panic(panic: &(dyn Any + Send)) -> Response {
 }
 
 fn grpc_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a gRPC handler panicked");
+    tracing::error!(panic = panic_text(panic), "a gRPC handler panicked");
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

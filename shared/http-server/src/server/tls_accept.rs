@@ -14,9 +14,6 @@ use tricord_runtime::LogLimiter;
 use super::ServerLimits;
 use crate::write_timeout::WriteTimeoutStream;
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::server::begin";
-
 /// The first byte of a TLS handshake.
 pub(super) const TLS: u8 = 0x16;
 /// The response to a plaintext client on a TLS port.
@@ -94,7 +91,6 @@ fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
     if let Some(others) = LOG_LIMITER.should_log() {
         let client = client.map_or_else(|_| "gone".to_owned(), |address| address.to_string());
         tracing::warn!(
-            target: LOG_TARGET,
             client,
             others,
             %error,
