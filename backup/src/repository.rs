@@ -39,6 +39,12 @@ impl BackupDirectory {
         self.files.iter().find(|file| file.name == name)
     }
 
+    /// Returns when the marker was last written. The temporary file of a marker counts too, because deleting it
+    /// would make the write of the marker fail.
+    fn marker_time(&self) -> Option<Duration> {
+        self.files.iter().filter(|file| file.name.starts_with(MARKER)).map(|file| file.written).max()
+    }
+
     /// Returns whether the manifest exists, which means that the backup is finished.
     pub(crate) fn has_manifest(&self) -> bool {
         self.file(manifest::FILE).is_some()
@@ -324,10 +330,8 @@ pub(crate) async fn clean_up(
 /// Returns whether another process has an unexpired marker. The modification time of the caller's marker serves as the
 /// current time, so that only the storage system's clock is used.
 fn is_anybody_else_there(folders: &[BackupDirectory], own: &str) -> bool {
-    let marks: Vec<(&str, Duration)> = folders
-        .iter()
-        .filter_map(|folder| Some((folder.name.as_str(), folder.file(MARKER)?.written)))
-        .collect();
+    let marks: Vec<(&str, Duration)> =
+        folders.iter().filter_map(|folder| Some((folder.name.as_str(), folder.marker_time()?))).collect();
     let Some((_, now)) = marks.iter().find(|(name, _)| *name == own) else { return true };
     marks.iter().any(|(name, written)| *name != own && *written + DEAD_AFTER > *now)
 }
@@ -391,6 +395,17 @@ mod tests {
         let mut files: Vec<String> = folders.into_iter().flat_map(in_folder).collect();
         files.sort();
         files
+    }
+
+    #[tokio::test]
+    async fn cleanup_keeps_a_marker_that_is_being_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let marker = InProgressMarker::set(&location, &name(1)).await.unwrap();
+        let temporary = format!("{}/{MARKER}.0000abcd.new", name(2));
+        location.write(&temporary, Bytes::new()).await.unwrap();
+        clean_up(&location, &mut ManifestCache::default(), &marker, "a", Some(1)).await.unwrap();
+        assert!(all(&location).await.contains(&temporary));
     }
 
     #[tokio::test]
