@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use tricord_files::read_to_end_limited;
 
 const MAX_BYTES: u64 = 1 << 20;
 /// The limit for files with recording and alerting rules, and for their tests.
@@ -48,7 +49,7 @@ impl<C: Content> RulesFile<C> {
 
 /// Reads a small file, such as a certificate or a key.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
-    read_limited(File::open(path)?, MAX_BYTES)
+    Ok(read_to_end_limited(File::open(path)?, MAX_BYTES)?)
 }
 
 /// Reads a small YAML file in UTF-8 or UTF-16.
@@ -64,14 +65,5 @@ pub(crate) fn read_rule_file(path: &Path) -> Result<String> {
 
 /// Like [`read_rule_file`], but from any reader.
 pub(crate) fn read_rule_text(from: impl Read) -> Result<String> {
-    Ok(tricord_yaml::decode(&read_limited(from, MAX_RULE_FILE_BYTES)?)?)
-}
-
-fn read_limited(from: impl Read, max_bytes: u64) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    from.take(max_bytes + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max_bytes {
-        bail!("it has more than {max_bytes} bytes");
-    }
-    Ok(bytes)
+    Ok(tricord_yaml::decode(&read_to_end_limited(from, MAX_RULE_FILE_BYTES)?)?)
 }

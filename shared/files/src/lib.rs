@@ -27,12 +27,20 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// If the file cannot be read or is too large. The message includes the path.
 pub fn read_limited(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes))
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
+        .and_then(|file| read_to_end_limited(file, max_bytes))
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
+}
+
+/// Reads all of `reader`, which may contain at most `max_bytes`.
+///
+/// # Errors
+/// If reading fails or the input is too large.
+pub fn read_to_end_limited(reader: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    reader.take(max_bytes + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max_bytes {
-        return Err(io::Error::other(format!("{} has more than {max_bytes} bytes", path.display())));
+        return Err(io::Error::other(format!("it has more than {max_bytes} bytes")));
     }
     Ok(bytes)
 }
