@@ -8,9 +8,9 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use object_store::client::HttpError;
 use tokio::time::{sleep, timeout};
+use tricord_runtime::Backoff;
 
 /// A request is retried for this long after its first failure. Data nodes wait 10 minutes for a backup to continue.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -52,11 +52,7 @@ impl Retrier {
     {
         let mut attempt_timeout =
             MIN_ATTEMPT_TIMEOUT + Duration::from_secs(bytes.min(MAX_EXPECTED_BYTES) / MIN_BYTES_PER_S);
-        let mut backoff = ExponentialBuilder::new()
-            .with_min_delay(MIN_BACKOFF)
-            .with_max_delay(MAX_BACKOFF)
-            .without_max_times()
-            .build();
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut first_failure = None::<Instant>;
         loop {
             let error = match timeout(attempt_timeout, request()).await {
@@ -78,7 +74,7 @@ impl Retrier {
                 return Err(error);
             }
             tracing::warn!(url, %error, "object storage request failed; retrying");
-            sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -4,11 +4,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::sync::watch;
 use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_rules::{Dependencies, GroupState, RuleGroup, Schedule, Settings, may_go_by_range};
-use tricord_runtime::{Shutdown, now_ms};
+use tricord_runtime::{Backoff, Shutdown, now_ms};
 
 use crate::context::RulerContext;
 use crate::enrichment::{AlertEnricher, IncidentAssignments};
@@ -23,11 +22,8 @@ use crate::seen::{Known, Ran, Seen};
 const MAX_ROUNDS: usize = 100;
 /// How long it takes at most until something is looked at again: clocks may jump.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(500))
-    .with_max_delay(MAX_BACKOFF)
-    .without_max_times();
 
 /// Runs a group until it is removed, or until shutdown.
 pub(crate) struct Runner {
@@ -36,7 +32,7 @@ pub(crate) struct Runner {
     definition: watch::Receiver<Option<Arc<RuleGroup>>>,
     seen: Arc<Seen>,
     shutdown: Shutdown,
-    backoff: ExponentialBackoff,
+    backoff: Backoff,
     told: Option<String>,
 }
 
@@ -72,7 +68,15 @@ impl Runner {
     ) -> Self {
         let seen = context.see(&key);
         let evaluation = Evaluation { context, key, meter: Meter::default() };
-        Self { evaluation, enricher, definition, seen, shutdown, backoff: BACKOFF.build(), told: None }
+        Self {
+            evaluation,
+            enricher,
+            definition,
+            seen,
+            shutdown,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            told: None,
+        }
     }
 
     pub(crate) async fn run(mut self) {
@@ -137,11 +141,12 @@ impl Runner {
             tracing::warn!(group = %self.evaluation.key, why, "a group of rules waits, and goes on where it is");
             self.told = Some(why.to_owned());
         }
-        self.backoff.next().unwrap_or(MAX_BACKOFF)
+        self.backoff.next_delay()
     }
 
     fn succeeded(&mut self) {
-        (self.backoff, self.told) = (BACKOFF.build(), None);
+        self.backoff.reset();
+        self.told = None;
     }
 
     async fn begin(&mut self, group: Arc<RuleGroup>, settings: Arc<Settings>) -> Result<Running, Failure> {

@@ -5,7 +5,6 @@
 //! What the map says is decided by the metadata service; this crate only carries it. What people
 //! see of a cluster is worked out by [`view`].
 
-mod backoff;
 mod cluster;
 pub mod convert;
 mod dial;

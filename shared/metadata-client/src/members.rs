@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use tricord_runtime::Backoff;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
-use crate::backoff::retry_delays;
 use crate::dial::Dial;
 use crate::metrics::Metrics;
 
@@ -133,7 +133,7 @@ impl Members {
         Answer: Future<Output = Result<T, Error>>,
     {
         let deadline = Instant::now() + limit;
-        let mut delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::with_jitter(FIRST_BACKOFF, MAX_BACKOFF);
         let (mut hints, mut cause) = (0, None);
         loop {
             let (address, member) = self.pick()?;
@@ -159,7 +159,7 @@ impl Members {
             // During an election two members may name each other; after a few hints the backoff applies again.
             let hinted = self.failed(&address, &error) && hints < self.addresses.len();
             hints += usize::from(hinted);
-            let wait = if hinted { Duration::ZERO } else { delays.next().unwrap_or(MAX_BACKOFF) };
+            let wait = if hinted { Duration::ZERO } else { backoff.next_delay() };
             // Who the leader is says less than why the leader cannot be asked.
             let error = cause.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
             if Instant::now() + wait >= deadline {

@@ -14,11 +14,11 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
 use crate::Cluster;
-use crate::backoff::retry_delays;
 
 /// The first wait before trying again; it doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -115,7 +115,7 @@ impl Cluster {
         deadline: Instant,
     ) -> BTreeMap<ShardId, Result<pb::WriteCounts, Error>> {
         let mut answers = BTreeMap::new();
-        let (mut pending, mut delays) = (parts, retry_delays(MIN_BACKOFF, MAX_BACKOFF));
+        let (mut pending, mut backoff) = (parts, Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF));
         loop {
             let mut changed = self.changed();
             let map = changed.borrow_and_update().clone();
@@ -130,7 +130,7 @@ impl Cluster {
                     }
                 }
             }
-            let wait = delays.next().unwrap_or(MAX_BACKOFF);
+            let wait = backoff.next_delay();
             if again.is_empty() || is_over || Instant::now() + wait >= deadline {
                 answers.extend(again.into_iter().map(|(shard, _, error)| (shard, Err(error))));
                 return answers;

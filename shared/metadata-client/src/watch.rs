@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
-use crate::backoff::retry_delays;
 use crate::convert;
 use crate::members::{Members, TRY_TIMEOUT};
 use crate::metrics::Metrics;
@@ -72,7 +72,7 @@ impl Watcher {
     }
 
     async fn follow_somebody(&self) {
-        let mut delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::with_jitter(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             let started = Instant::now();
             let (address, member) = match self.members.pick() {
@@ -87,9 +87,9 @@ impl Watcher {
             self.reach.failed(&address, &error);
             self.members.failed(&address, &error);
             if started.elapsed() > SILENCE {
-                delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
+                backoff.reset();
             }
-            sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 //!
 //! The query engine depends on this crate, so it must stay free of HTTP, gRPC and TLS.
 
+mod backoff;
 mod budget;
 mod clock;
 pub mod fair_scheduler;
@@ -16,6 +17,7 @@ mod shutdown;
 mod throttle;
 mod token_bucket;
 
+pub use backoff::Backoff;
 pub use budget::{MemoryBudget, Reservation, machine_memory_bytes};
 pub use clock::{now_ms, since_epoch};
 pub use fair_scheduler::FairScheduler;

@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use tricord_runtime::Backoff;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-const BACKOFF: ExponentialBuilder =
-    ExponentialBuilder::new().with_min_delay(INITIAL_BACKOFF).with_max_delay(MAX_BACKOFF).without_max_times();
 /// The uptime after which the backoff starts over.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
@@ -15,22 +13,22 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Restart {
     started: Instant,
-    backoff: ExponentialBackoff,
+    backoff: Backoff,
     due: Option<Instant>,
 }
 
 impl Restart {
     /// Records the first start of the process.
     pub(super) fn new(now: Instant) -> Self {
-        Self { started: now, backoff: BACKOFF.build(), due: None }
+        Self { started: now, backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), due: None }
     }
 
     /// Records an exit and returns the delay until the restart.
     pub(super) fn ended(&mut self, now: Instant) -> Duration {
         if now.duration_since(self.started) >= BACKOFF_RESET_AFTER {
-            self.backoff = BACKOFF.build();
+            self.backoff.reset();
         }
-        let delay = self.backoff.next().unwrap_or(MAX_BACKOFF);
+        let delay = self.backoff.next_delay();
         self.due = Some(now + delay);
         delay
     }

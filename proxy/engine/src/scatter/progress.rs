@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::stale_reads;
@@ -37,7 +37,7 @@ pub(super) struct Progress {
     began: Instant,
     /// When a reconfiguration was first observed. This can be long after `began` if the fragment is slow.
     changing_since: Option<Instant>,
-    backoff: ExponentialBackoff,
+    backoff: Backoff,
 }
 
 impl Progress {
@@ -53,11 +53,7 @@ impl Progress {
             last_error: None,
             began,
             changing_since: None,
-            backoff: ExponentialBuilder::new()
-                .with_min_delay(INITIAL_BACKOFF)
-                .with_max_delay(MAX_BACKOFF)
-                .without_max_times()
-                .build(),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 
@@ -102,7 +98,7 @@ impl Progress {
             return None;
         }
         self.tried.clear();
-        self.backoff.next()
+        Some(self.backoff.next_delay())
     }
 
     /// Returns whether all in-sync replicas of `shard` are reachable but between two configurations.

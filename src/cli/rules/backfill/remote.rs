@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, anyhow, bail};
-use backon::{BackoffBuilder, ExponentialBuilder};
 use reqwest::{Response, StatusCode};
 use tricord_model::{Labels, Sample, moment};
 use tricord_promql::value::{Grid, QueryValue};
+use tricord_runtime::Backoff;
 
 use super::progress::Progress;
 use super::remote_write;
@@ -149,11 +149,7 @@ impl Remote<'_> {
         send: impl AsyncFn() -> Result<Response>,
     ) -> Result<Vec<u8>, RequestError> {
         let (began, mut told) = (Instant::now(), false);
-        let mut backoff = ExponentialBuilder::new()
-            .with_min_delay(INITIAL_BACKOFF)
-            .with_max_delay(MAX_BACKOFF)
-            .without_max_times()
-            .build();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let received = async { receive(send().await?).await };
             let (verdict, why, wait) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await {
@@ -181,7 +177,7 @@ impl Remote<'_> {
             if !std::mem::replace(&mut told, true) {
                 self.progress.say(&format!("it waits, and tries again: {why}"));
             }
-            let delay = backoff.next().unwrap_or(MAX_BACKOFF);
+            let delay = backoff.next_delay();
             tokio::time::sleep(wait.unwrap_or(delay)).await;
         }
     }
