@@ -18,9 +18,7 @@ export ROCKSDB_STATIC := 1
 endif
 
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
-VENV = $(TRICORD_CACHE)/venv
-TEST_ENV = PATH="$(VENV)/bin:$$PATH" TRICORD_VENV="$(VENV)"
-CARGO_TEST = cargo test --release --locked --workspace --exclude tricord-bench
+CARGO_TEST = scripts/test.sh --cargo
 ARGS ?=
 
 SEEDS ?= 1..30
@@ -43,7 +41,7 @@ package: build ## makes a Debian package and a tarball of the release binary in 
 
 test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the checks of deploy/
 	scripts/test.sh
-	$(TEST_ENV) deploy/check.sh
+	deploy/check.sh
 
 # The benchmark package has no library, so nothing of it is built. Selecting it enables the same features as in `make test`.
 test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
@@ -65,7 +63,7 @@ simulate: rocksdb ## the shard protocol and placement under random faults (SEEDS
 	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
 soak: test-deps rocksdb ## kills, partitions, moves and upgrades of real processes for many minutes (SOAK_KILLS=100 SOAK_MOVES=20 SOAK_SEED=1 SOAK_OLD_BINARY=…)
-	$(TEST_ENV) $(CARGO_TEST) --test integration faults -- --ignored --nocapture --test-threads 1 \
+	$(CARGO_TEST) --test integration faults -- --ignored --nocapture --test-threads 1 \
 		$(if $(SOAK_OLD_BINARY),,--skip an_older_build) \
 		$(shell [ -w /sys/fs/cgroup/blkio/cgroup.procs ] || echo --skip a_slow_disk)
 

@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 cache=${TRICORD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tricord}
-PATH="$PATH:$cache/kube/bin"
+PATH="$cache/venv/bin:$PATH:$cache/kube/bin"
 folder=$(mktemp -d)
 trap 'rm -r "$folder"' EXIT
 

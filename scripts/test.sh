@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests of the workspace in one pass, including the ignored tests whose prerequisites this machine has. Arguments are passed
-# to cargo-nextest. `make test` installs the prerequisites.
+# to cargo-nextest. With --cargo as the first argument, the others go to `cargo test`. `make test` installs the prerequisites.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
@@ -8,6 +8,7 @@ export TRICORD_VENV="$TRICORD_CACHE/venv"
 PATH="$TRICORD_VENV/bin:$PATH:$TRICORD_CACHE/nextest/bin"
 
 packages=(--release --locked --workspace --exclude tricord-bench)
+if [ "${1:-}" = --cargo ]; then exec cargo test "${packages[@]}" "${@:2}"; fi
 
 # Parts of the names of the ignored tests that can run here.
 runnable=()
