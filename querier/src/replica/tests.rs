@@ -117,14 +117,22 @@ async fn start(cluster: &Cluster, dir: &Path, node: u64) -> Querier {
     start_with(cluster, dir, node, Config::default()).await
 }
 
+/// Starts a node with short timeouts, so that failovers are fast.
 async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) -> Querier {
+    let config = Config {
+        lease: HumanDuration::from_millis(600),
+        grace: HumanDuration::from_millis(800),
+        follower_timeout: HumanDuration::from_millis(1_500),
+        ..config
+    };
+    start_node(cluster, dir, node, config).await
+}
+
+async fn start_node(cluster: &Cluster, dir: &Path, node: u64, config: Config) -> Querier {
     let config = Config {
         data_dir: dir.join(format!("node-{node}")),
         // The serials are at fixed times, whatever day it is.
         retention: HumanDuration::ZERO,
-        lease: HumanDuration::from_millis(600),
-        grace: HumanDuration::from_millis(800),
-        follower_timeout: HumanDuration::from_millis(1_500),
         memory_limit_bytes: ByteSize::mib(256),
         block_cache_bytes: ByteSize::mib(16),
         ..config

@@ -73,7 +73,12 @@ async fn an_empty_shard_is_filled_at_its_primary_and_copied_to_the_others() {
     }
 
     let other = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
-    let others = three(&other, other_dir.path()).await;
+    // A follower timeout would start a new epoch, which this test attributes to the restore.
+    let config = Config { follower_timeout: HumanDuration::from_secs(30), ..Config::default() };
+    let mut others = Vec::new();
+    for node in 1..=3 {
+        others.push(start_node(&other, other_dir.path(), node, config.clone()).await);
+    }
     // Shard 0 has an entry: it is left as it is.
     must_write(&other, 0, 5).await;
     let refused = restore(&other, 1, addressed(&other, copies[0].clone(), 1)).await.unwrap_err();
