@@ -41,6 +41,12 @@ impl BackupDirectory {
         self.files.iter().find(|file| file.name == name)
     }
 
+    /// Returns when the marker was last written. The temporary file of a marker counts too, because deleting it
+    /// would make the write of the marker fail.
+    fn marker_time(&self) -> Option<Duration> {
+        self.files.iter().filter(|file| file.name.starts_with(MARKER_FILE)).map(|file| file.modified).max()
+    }
+
     /// Returns whether the manifest exists, which means that the backup is finished.
     pub(crate) fn has_manifest(&self) -> bool {
         self.file(manifest::FILE_NAME).is_some()
@@ -345,7 +351,7 @@ pub(crate) async fn clean_up(
 fn has_other_active_marker(directories: &[BackupDirectory], marker_name: &str) -> bool {
     let markers: Vec<(&str, Duration)> = directories
         .iter()
-        .filter_map(|directory| Some((directory.name.as_str(), directory.file(MARKER_FILE)?.modified)))
+        .filter_map(|directory| Some((directory.name.as_str(), directory.marker_time()?)))
         .collect();
     let Some((_, now)) = markers.iter().find(|(name, _)| *name == marker_name) else { return true };
     markers.iter().any(|(name, modified)| *name != marker_name && *modified + MARKER_TTL > *now)
@@ -410,6 +416,17 @@ mod tests {
         let mut files: Vec<String> = directories.into_iter().flat_map(files_in).collect();
         files.sort();
         files
+    }
+
+    #[tokio::test]
+    async fn cleanup_keeps_a_marker_that_is_being_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let marker = InProgressMarker::set(&location, &name(1)).await.unwrap();
+        let temporary = format!("{}/{MARKER_FILE}.0000abcd.new", name(2));
+        location.write(&temporary, Bytes::new()).await.unwrap();
+        clean_up(&location, &mut ManifestCache::default(), &marker, "a", Some(1)).await.unwrap();
+        assert!(all(&location).await.contains(&temporary));
     }
 
     #[tokio::test]

@@ -9,9 +9,9 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBuilder};
 use object_store::client::HttpError;
 use tokio::time::{sleep, timeout};
+use tricord_runtime::Backoff;
 
 /// Maximum time to retry a request after its first failure. It is shorter than the 10 minutes that data nodes
 /// wait for a stalled backup.
@@ -56,11 +56,7 @@ impl RequestRetrier {
     {
         let mut attempt_timeout =
             MIN_ATTEMPT_TIMEOUT + Duration::from_secs(bytes.min(MAX_EXPECTED_BYTES) / MIN_BYTES_PER_S);
-        let mut backoff = ExponentialBuilder::new()
-            .with_min_delay(MIN_BACKOFF)
-            .with_max_delay(MAX_BACKOFF)
-            .without_max_times()
-            .build();
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut first_failure = None::<Instant>;
         loop {
             let error = match timeout(attempt_timeout, request()).await {
@@ -82,7 +78,7 @@ impl RequestRetrier {
                 return Err(error);
             }
             tracing::warn!(url, %error, "object storage request failed; retrying");
-            sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -5,13 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::sync::watch;
 use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_rules::{
     EvaluationSettings, GroupSchedule, GroupState, RuleDependencies, RuleGroup, supports_range_evaluation,
 };
-use tricord_runtime::{Shutdown, now_ms};
+use tricord_runtime::{Backoff, Shutdown, now_ms};
 
 use crate::backend::BackendError;
 use crate::context::RulerContext;
@@ -26,11 +25,8 @@ use crate::recover::RecoveredGroup;
 const MAX_CATCH_UP_BATCH: usize = 100;
 /// The longest sleep before the schedule is checked again, because the wall clock can jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
-    .with_min_delay(Duration::from_millis(500))
-    .with_max_delay(MAX_BACKOFF)
-    .without_max_times();
 
 /// Runs a rule group until the group is removed or the process shuts down.
 pub(crate) struct GroupRunner {
@@ -39,7 +35,7 @@ pub(crate) struct GroupRunner {
     definition: watch::Receiver<Option<Arc<RuleGroup>>>,
     status_cell: Arc<GroupStatusCell>,
     shutdown: Shutdown,
-    backoff: ExponentialBackoff,
+    backoff: Backoff,
     last_logged_error: Option<String>,
 }
 
@@ -84,7 +80,7 @@ impl GroupRunner {
             definition,
             status_cell,
             shutdown,
-            backoff: BACKOFF.build(),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             last_logged_error: None,
         }
     }
@@ -153,11 +149,12 @@ impl GroupRunner {
             tracing::warn!(group = %self.evaluator.key, reason, "rule group evaluation failed; will retry from the same point");
             self.last_logged_error = Some(reason.to_owned());
         }
-        self.backoff.next().unwrap_or(MAX_BACKOFF)
+        self.backoff.next_delay()
     }
 
     fn reset_backoff(&mut self) {
-        (self.backoff, self.last_logged_error) = (BACKOFF.build(), None);
+        self.backoff.reset();
+        self.last_logged_error = None;
     }
 
     async fn recover_group(

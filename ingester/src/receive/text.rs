@@ -90,7 +90,9 @@ fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextOptions, Err
                     options.extra_labels.push((label.to_owned(), value.to_owned()))
                 }
                 _ => {
-                    return Err(Error::Invalid(format!("invalid extra_label {value:?}; expected name=value")));
+                    return Err(Error::Invalid(format!(
+                        "invalid extra_label {value:?}; expected name=value"
+                    )));
                 }
             },
             _ => {}

@@ -33,9 +33,6 @@ use tls_accept::MaybeTlsStream;
 
 pub use wrong_protocol::{grpc_only_response, grpc_unimplemented_response, is_grpc};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::server";
-
 /// The limits and timeouts of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
@@ -181,7 +178,7 @@ async fn serve_routes(
             Err(error) if is_transient(&error) => {
                 // The usual cause is running out of file descriptors. Wait for connections to close instead
                 // of spinning.
-                tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -218,11 +215,7 @@ async fn serve_routes(
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.drain_timeout, drained).await.is_err() {
-        tracing::warn!(
-            target: LOG_TARGET,
-            connections = connections.len(),
-            "drain timeout expired; closing active connections"
-        );
+        tracing::warn!(connections = connections.len(), "drain timeout expired; closing active connections");
     }
     Ok(())
 }
@@ -257,7 +250,6 @@ impl ListenerState {
             result = connection.as_mut() => result,
             expired = tracker.wait_for_timeout(&limits, || connection_slots.available_permits() <= limits.max_connections / 8) => match expired {
                 TimeoutKind::Head => return tracing::debug!(
-                    target: LOG_TARGET,
                     "timed out reading the request head; closing the connection"
                 ),
                 TimeoutKind::Idle => {
@@ -272,7 +264,7 @@ impl ListenerState {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(target: LOG_TARGET, error, "connection ended");
+            tracing::debug!(error, "connection ended");
         }
     }
 }
@@ -321,7 +313,6 @@ fn log_unexpected_tls() {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {
         tracing::warn!(
-            target: LOG_TARGET,
             others,
             "received a TLS handshake on a plaintext port; configure the client with http:// \
              (OpenTelemetry Collector: `tls: {{insecure: true}}`)"

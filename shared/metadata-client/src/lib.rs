@@ -9,7 +9,6 @@
 //! This crate only distributes the map; the metadata service makes all placement decisions. [`view`] derives
 //! the cluster status that users see.
 
-mod backoff;
 mod cluster;
 mod connectivity;
 pub mod convert;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use tricord_runtime::Backoff;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
-use crate::backoff::retry_delays;
 use crate::dialer::Dialer;
 use crate::metrics::ClientMetrics;
 
@@ -137,7 +137,7 @@ impl MemberClient {
         Fut: Future<Output = Result<T, Error>>,
     {
         let deadline = Instant::now() + total_timeout;
-        let mut delays = retry_delays(MIN_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         let (mut hints_followed, mut previous_error) = (0, None);
         loop {
             let (address, member) = self.pick_member()?;
@@ -163,7 +163,7 @@ impl MemberClient {
             // backoff.
             let follows_hint = self.record_failure(&address, &error) && hints_followed < self.addresses.len();
             hints_followed += usize::from(follows_hint);
-            let delay = if follows_hint { Duration::ZERO } else { delays.next().unwrap_or(MAX_BACKOFF) };
+            let delay = if follows_hint { Duration::ZERO } else { backoff.next_delay() };
             // Prefer the previous error to a leader hint, because it explains why the leader is unreachable.
             let error = previous_error.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
             if Instant::now() + delay >= deadline {

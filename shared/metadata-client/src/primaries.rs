@@ -14,11 +14,11 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
 use crate::ClusterHandle;
-use crate::backoff::retry_delays;
 
 /// Initial retry backoff. It doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -118,7 +118,7 @@ impl ClusterHandle {
         deadline: Instant,
     ) -> BTreeMap<ShardId, Result<pb::WriteCounts, Error>> {
         let mut outcomes = BTreeMap::new();
-        let (mut pending, mut delays) = (parts, retry_delays(MIN_BACKOFF, MAX_BACKOFF));
+        let (mut pending, mut backoff) = (parts, Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF));
         loop {
             let mut map_updates = self.subscribe();
             let map = map_updates.borrow_and_update().clone();
@@ -133,7 +133,7 @@ impl ClusterHandle {
                     }
                 }
             }
-            let delay = delays.next().unwrap_or(MAX_BACKOFF);
+            let delay = backoff.next_delay();
             if retries.is_empty() || should_stop || Instant::now() + delay >= deadline {
                 outcomes.extend(retries.into_iter().map(|(shard, _, error)| (shard, Err(error))));
                 return outcomes;

@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
-use crate::backoff::retry_delays;
 use crate::connectivity::ConnectivityTracker;
 use crate::convert;
 use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
@@ -73,7 +73,7 @@ impl ShardMapWatcher {
     }
 
     async fn watch_with_failover(&self) {
-        let mut delays = retry_delays(MIN_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let started = Instant::now();
             let (address, member) = match self.members.pick_member() {
@@ -88,9 +88,9 @@ impl ShardMapWatcher {
             self.connectivity.record_failure(&address, &error);
             self.members.record_failure(&address, &error);
             if started.elapsed() > IDLE_TIMEOUT {
-                delays = retry_delays(MIN_BACKOFF, MAX_BACKOFF);
+                backoff.reset();
             }
-            sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -24,9 +24,6 @@ pub(crate) use line::LineLayer;
 pub(crate) use span::SpanLayer;
 pub use span::{SpanBuffer, current_trace_id, current_traceparent, is_collecting_spans};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::telemetry";
-
 /// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
 ///
 /// These fields are special: `traceparent` (W3C; continues the caller's trace), `tenant` (spans of the tenant
@@ -135,7 +132,7 @@ async fn run_periodically<F: Future<Output = ()>>(
     };
     // If the whole cluster is stopping, no node accepts the last write. It must not delay the shutdown.
     if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, final_flush).await.is_err() {
-        tracing::debug!(target: LOG_TARGET, "timeout writing the final self-monitoring data");
+        tracing::debug!("timeout writing the final self-monitoring data");
     }
 }
 

@@ -196,8 +196,9 @@ impl<'a> QueryParser<'a> {
                             ParsedOperand::Spans(Spans::Binary(op, Box::new(spans), Box::new(right)))
                         }
                         ParsedOperand::Series(_) => {
-                            return Err(self
-                                .error("a spanset operator cannot have a metrics expression as its operand"));
+                            return Err(self.error(
+                                "a spanset operator cannot have a metrics expression as its operand",
+                            ));
                         }
                     }
                 }

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardMap;
+use tricord_runtime::Backoff;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::stale_reads;
@@ -38,7 +38,7 @@ pub(super) struct RetryState {
     started: Instant,
     /// When a reconfiguration was first observed. This can be long after `started` if the fragment is slow.
     reconfiguring_since: Option<Instant>,
-    backoff: ExponentialBackoff,
+    backoff: Backoff,
 }
 
 impl RetryState {
@@ -54,11 +54,7 @@ impl RetryState {
             last_error: None,
             started,
             reconfiguring_since: None,
-            backoff: ExponentialBuilder::new()
-                .with_min_delay(INITIAL_BACKOFF)
-                .with_max_delay(MAX_BACKOFF)
-                .without_max_times()
-                .build(),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 
@@ -106,7 +102,7 @@ impl RetryState {
             return None;
         }
         self.tried.clear();
-        self.backoff.next()
+        Some(self.backoff.next_delay())
     }
 
     /// Returns whether all in-sync replicas of `shard` are reachable but between two configurations.

@@ -83,7 +83,12 @@ async fn restores_empty_shard_on_primary_and_replicates_it() {
     }
 
     let target = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
-    let target_nodes = start_three_nodes(&target, target_dir.path()).await;
+    // A follower timeout would start a new epoch, which this test attributes to the restore.
+    let config = Config { follower_timeout: HumanDuration::from_secs(30), ..Config::default() };
+    let mut target_nodes = Vec::new();
+    for node in 1..=3 {
+        target_nodes.push(start_node(&target, target_dir.path(), node, config.clone()).await);
+    }
     // Shard 0 has an entry, so it must not be replaced.
     must_write(&target, 0, 5).await;
     let error = restore(&target, 1, readdress(&target, backups[0].clone(), 1)).await.unwrap_err();

@@ -23,9 +23,6 @@ use super::certificates::subject_alt_names;
 use super::{Certificate, PrivateKey};
 use crate::error::{WebConfigError, invalid_config};
 
-/// Differs from the module path so that existing `--log` filters keep matching.
-const LOG_TARGET: &str = "tricord_runtime::web::peers";
-
 /// The total timeout for connecting to any of a host's addresses. The caller's timeout is slightly longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
@@ -157,7 +154,6 @@ impl PeerTls {
             Err(error) if self.is_optional => {
                 if !is_plaintext_peer(&error) {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         %error, host, port,
                         "a certificate was rejected, falling back to plaintext for internal RPC; fix \
                          this before setting client_auth_type to RequireAndVerifyClientCert"
@@ -167,7 +163,6 @@ impl PeerTls {
             }
             Err(error) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %error,
                     host,
                     port,

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, anyhow, bail};
-use backon::{BackoffBuilder, ExponentialBuilder};
 use reqwest::{Response, StatusCode};
 use tricord_model::{Labels, Sample, format_timestamp};
 use tricord_promql::value::{EvalGrid, QueryValue};
+use tricord_runtime::Backoff;
 
 use super::progress::BackfillProgress;
 use super::remote_write;
@@ -167,11 +167,7 @@ impl BackfillClient<'_> {
         send: impl AsyncFn() -> Result<Response>,
     ) -> Result<Vec<u8>, RequestError> {
         let (started, mut has_reported) = (Instant::now(), false);
-        let mut backoff = ExponentialBuilder::new()
-            .with_min_delay(INITIAL_BACKOFF)
-            .with_max_delay(MAX_BACKOFF)
-            .without_max_times()
-            .build();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let received = async { receive(send().await?).await };
             let (decision, message, retry_after) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await
@@ -202,7 +198,7 @@ impl BackfillClient<'_> {
             if !std::mem::replace(&mut has_reported, true) {
                 self.progress.print_message(&format!("request failed, retrying: {message}"));
             }
-            let delay = backoff.next().unwrap_or(MAX_BACKOFF);
+            let delay = backoff.next_delay();
             tokio::time::sleep(retry_after.unwrap_or(delay)).await;
         }
     }
