@@ -1,14 +1,14 @@
-# One cargo profile (release) and one target folder for run, test and lint. The folder lies outside the checkout, so a
-# fresh clone finds a warm one.
+# The run, test and lint targets share one Cargo profile (release) and one target directory. The directory is outside the
+# checkout, so a fresh clone reuses the build cache.
 
 TRICORD_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tricord
 CARGO_TARGET_DIR ?= $(TRICORD_CACHE)/target
 export TRICORD_CACHE CARGO_TARGET_DIR
-# A shell that was opened before rustup was installed does not have it yet.
+# Extend PATH, because a shell opened before rustup was installed does not include Cargo's directory.
 export PATH := $(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin
 
-# RocksDB is built by scripts/rocksdb.sh and linked, which takes a quarter of the time that its crate takes to compile it.
-# ROCKSDB_COMPILE=1 lets the crate do it all the same; a ROCKSDB_LIB_DIR of your own is left as it is.
+# scripts/rocksdb.sh builds RocksDB in a quarter of the time that the crate's build script takes. Set ROCKSDB_COMPILE=1 to let the
+# crate compile it instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
 ifeq ($(ROCKSDB_COMPILE)$(filter-out $(TRICORD_CACHE)/rocksdb/%,$(ROCKSDB_LIB_DIR)),)
 ROCKSDB_BUILT := $(shell TRICORD_CACHE="$(TRICORD_CACHE)" scripts/rocksdb.sh dir)
 endif
@@ -26,63 +26,63 @@ QUERIES ?= 400
 
 .PHONY: help run build test test-unit simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql lint fmt package deploy-check deps test-deps rocksdb env clean-data
 
-help: ## shows this list
+help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: build ## installs what is missing, builds, starts tricord (ARGS="--retention 7d" are passed on)
+run: build ## installs missing dependencies, then builds and starts tricord (ARGS="--retention 7d")
 	exec $(TRICORD) $(ARGS)
 
 build: rocksdb ## builds the release binary
 	cargo build --release --locked --bin tricord
 
-package: build ## makes a Debian package and a tarball of the release binary in dist/
+package: build ## builds a Debian package and a tarball of the release binary in dist/
 	@scripts/install-deps.sh package
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
-test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the checks of deploy/
+test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the deploy/ checks
 	scripts/test.sh
 	deploy/check.sh
 
-# The benchmark package has no library, so nothing of it is built. Selecting it enables the same features as in `make test`.
+# The benchmark package has no library, so --lib builds nothing from it. Selecting it enables the same features as `make test`.
 test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
 	@scripts/install-deps.sh nextest
 	cargo nextest run --release --locked --package tricord-$(CRATE) --package tricord-bench --lib $(ARGS)
 
-fuzz-promql: test-deps rocksdb ## random queries against Debian's Prometheus, random texts for the parser (SEEDS=1..30 QUERIES=400)
+fuzz-promql: test-deps rocksdb ## compares random queries with Debian's Prometheus and fuzzes the parser (SEEDS=1..30 QUERIES=400)
 	FUZZ_SEED=$(firstword $(subst ., ,$(SEEDS))) FUZZ_TEXTS=5000000 \
 		$(CARGO_TEST) --test parser_fuzz -- --nocapture
 	FUZZ_SEEDS=$(SEEDS) FUZZ_QUERIES=$(QUERIES) \
 		$(CARGO_TEST) --test integration differential -- --nocapture
 
 fuzz: SECONDS = 600
-fuzz: rocksdb ## coverage-guided fuzzing of all decoders and parsers (SECONDS=600 TARGET=promql)
+fuzz: rocksdb ## runs coverage-guided fuzzing on all decoders and parsers (SECONDS=600 TARGET=promql)
 	scripts/fuzz.sh $(SECONDS) $(TARGET)
 
 simulate: SEEDS = 1..20000
-simulate: rocksdb ## the shard protocol and placement under random faults (SEEDS=1..20000), with bugs put in on purpose
+simulate: rocksdb ## simulates the shard protocol and placement with random faults and injected bugs (SEEDS=1..20000)
 	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
-soak: test-deps rocksdb ## kills, partitions, moves and upgrades of real processes for many minutes (SOAK_KILLS=100 SOAK_MOVES=20 SOAK_SEED=1 SOAK_OLD_BINARY=…)
+soak: test-deps rocksdb ## runs long tests of process kills, network partitions, shard moves and upgrades (SOAK_KILLS=100 SOAK_MOVES=20 SOAK_SEED=1 SOAK_OLD_BINARY=…)
 	$(CARGO_TEST) --test integration faults -- --ignored --nocapture --test-threads 1 \
 		$(if $(SOAK_OLD_BINARY),,--skip an_older_build) \
 		$(shell [ -w /sys/fs/cgroup/blkio/cgroup.procs ] || echo --skip a_slow_disk)
 
-bench: build ## beside VictoriaMetrics and Prometheus: load, queries, memory, restart (ARGS="--parts query --asks 25")
+bench: build ## compares ingestion, queries, memory and restart time with VictoriaMetrics and Prometheus (ARGS="--parts query --asks 25")
 	@scripts/install-deps.sh bench
 	cargo test --release --locked --workspace --bin tricord-bench
 	cargo build --release --locked --workspace --bin tricord-bench
 	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
 
-bench-parts: rocksdb ## decoding, codecs, the head and selecting series, each alone (ARGS=head runs a part, ARGS=--quick all once)
+bench-parts: rocksdb ## runs microbenchmarks of decoding, codecs, the head and series selection (ARGS=head filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
 
-bench-choices: rocksdb ## what the log and the order of series in blocks rest on: entries a second, bytes, reading
+bench-choices: rocksdb ## benchmarks design choices for the WAL and the series order in blocks: entries per second, size and reads
 	cargo bench --profile release --locked --package tricord-bench --bench choices
 
-bench-promql: rocksdb ## the PromQL engine in memory (ARGS=range/1000/ runs a part, ARGS=--quick all once)
+bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
-lint: rocksdb ## formatting, clippy with warnings as errors, and what dependencies are allowed (deny.toml)
+lint: rocksdb ## checks formatting, clippy (warnings are errors) and the dependency policy (deny.toml)
 	cargo fmt --all --check
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
@@ -93,11 +93,11 @@ fmt: ## formats the code
 deps:
 	@scripts/install-deps.sh build
 
-# What the recipes above build, before cargo links it.
+# Builds the RocksDB library that Cargo links in the targets above.
 rocksdb: deps
 	@[ -z "$(ROCKSDB_BUILT)" ] || scripts/rocksdb.sh build
 
-env: ## prints the variables for cargo by hand: eval "$$(make -s env)"
+env: ## prints the environment variables for running cargo directly: eval "$$(make -s env)"
 	@echo 'export CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)"'
 	@[ -z "$(ROCKSDB_BUILT)" ] || echo 'export ROCKSDB_LIB_DIR="$(ROCKSDB_LIB_DIR)" ROCKSDB_STATIC=1'
 

@@ -1,12 +1,12 @@
 # syntax=docker/dockerfile:1
-# Two stages: the toolchain stays behind, the image holds one binary and CA certificates.
+# Two-stage build: the final image adds only the binary and CA certificates to the base image.
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends g++ libclang-14-dev make \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# The cache mounts keep RocksDB and the dependencies between builds.
+# The cache mounts preserve the compiled RocksDB and dependencies between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
     TRICORD_CACHE=/cache make build \
@@ -24,7 +24,7 @@ USER 17300:17300
 WORKDIR /var/lib/tricord
 VOLUME /var/lib/tricord
 EXPOSE 7300 7301 4317 4318
-# Inside a container the loopback defaults would reach nobody.
+# Listen on all interfaces, because the default loopback addresses are unreachable from outside the container.
 ENV TRICORD_DATA_DIR=/var/lib/tricord \
     TRICORD_HTTP_LISTEN=0.0.0.0:7300 \
     TRICORD_RPC_LISTEN=0.0.0.0:7301 \

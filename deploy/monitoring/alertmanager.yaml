@@ -1,14 +1,14 @@
-# For Alertmanager, where Tricord runs with --rules-incidents: all alerts that one fault sets off are one notice, which shows
-# those of the cause. Put your own receivers in, or put the route and the rule into your own file.
+# Alertmanager configuration for Tricord with --rules-incidents. It groups all alerts of an incident into one notification that
+# shows the alerts for the cause. Add your own receivers, or copy the route and the inhibition rule into your own configuration.
 route:
   receiver: everybody
-  # Alerts that come from elsewhere have no incident.
+  # Alerts from other sources have no incident label.
   group_by: [tricord_tenant, alertname, job]
   routes:
   - matchers: ['incident=~".+"']
     group_by: [tricord_tenant, incident]
 
-# While an alert of the cause fires, those that follow from it need not be read. Critical ones are told all the same.
+# Mutes symptom alerts while an alert for their cause is firing. Critical alerts are never muted.
 inhibit_rules:
 - source_matchers: ['incident_role="cause"']
   target_matchers: ['incident_role="symptom"', 'severity!="critical"']

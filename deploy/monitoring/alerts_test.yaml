@@ -1,9 +1,10 @@
-# For `promtool test rules`: nothing fires while all is well or trouble passes; every alert fires when trouble lasts.
+# Tests for `promtool test rules`. No alert fires in a healthy cluster or for a transient problem, and every alert fires for a
+# persistent problem.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: all is well, as Prometheus scrapes it
+  - name: healthy cluster scraped by Prometheus
     interval: 1m
     input_series:
       - {series: 'tricord_build_info{job="t", instance="m", namespace="n", version="1"}', values: 1x300}
@@ -16,7 +17,7 @@ tests:
       - {series: 'tricord_metadata_client_map_age_seconds{job="t", instance="q"}', values: 5x300}
       - {series: 'tricord_metadata_nodes{job="t", instance="m", namespace="n"}', values: 3x300}
       - {series: 'tricord_metadata_nodes_alive{job="t", instance="m", namespace="n"}', values: 3x300}
-      # A member that does not lead may know old things.
+      # A follower may report stale values.
       - {series: 'tricord_metadata_nodes{job="t", instance="m2", namespace="n"}', values: 3x300}
       - {series: 'tricord_metadata_nodes_alive{job="t", instance="m2", namespace="n"}', values: 2x300}
       - {series: 'tricord_metadata_shards_without_live_primary{job="t", instance="m2", namespace="n"}', values: 9x300}
@@ -51,7 +52,7 @@ tests:
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[5h])', eval_time: 5h}
 
-  - name: trouble that passes by itself
+  - name: transient problems
     interval: 1m
     input_series:
       - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x200}
@@ -66,7 +67,7 @@ tests:
       - {series: 'tricord_metadata_shards_under_replicated{job="tricord", instance="m:1"}', values: 0x60 9x20 0x140}
       - {series: 'tricord_querier_damaged_shards{job="tricord", instance="q:1"}', values: 0x60 1x5 0x140}
       - {series: 'tricord_querier_damaged_windows{job="tricord", instance="q:1"}', values: 0x60 1x5 0x140}
-      # A new node takes its copies.
+      # A new node receives its replicas.
       - {series: 'tricord_querier_disk_total_bytes{job="tricord", instance="q:1"}', values: 1000000x200}
       - {series: 'tricord_querier_disk_free_bytes{job="tricord", instance="q:1"}', values: 400000-1000x100 300000x100}
       - {series: 'tricord_querier_log_kept_bytes{job="tricord", instance="q:1"}', values: 0x60 500000000x10 0x140}
@@ -80,7 +81,7 @@ tests:
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[3h])', eval_time: 3h}
 
-  - name: trouble that lasts
+  - name: persistent problems
     interval: 1m
     input_series:
       - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x300}
@@ -107,7 +108,7 @@ tests:
       - {series: 'tricord_querier_memory_bytes{job="tricord", instance="q:1"}', values: 50x300}
       - {series: 'tricord_memory_reserved_bytes{job="tricord", instance="q:1"}', values: 45x300}
       - {series: 'tricord_memory_limit_bytes{job="tricord", instance="q:1"}', values: 100x300}
-      # A process without a store.
+      # A stateless process.
       - {series: 'tricord_memory_reserved_bytes{job="tricord", instance="i:1"}', values: 95x300}
       - {series: 'tricord_memory_limit_bytes{job="tricord", instance="i:1"}', values: 100x300}
       - {series: 'tricord_proxy_missing_shards_total{job="tricord", instance="p:1"}', values: 0x300}
@@ -120,10 +121,10 @@ tests:
       - {series: 'tricord_proxy_query_seconds_bucket{job="tricord", instance="p:1", le="+Inf"}', values: 0+100x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="200"}', values: 0+90x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="14"}', values: 0+10x300}
-      # Two broken files of one process are two alerts.
+      # Two invalid files in one process produce two alerts.
       - {series: 'tricord_web_config_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
       - {series: 'tricord_access_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
-      # So are two certificates.
+      # Two expiring certificates also produce two alerts.
       - {series: 'tricord_web_certificate_end_timestamp_seconds{job="tricord", instance="p:1"}', values: 300000x300}
       - {series: 'tricord_rpc_tls_certificate_end_timestamp_seconds{job="tricord", instance="p:1"}', values: 300000x300}
     promql_expr_test:

@@ -1,7 +1,7 @@
-# Watches requests, errors and latency of every service that sends spans, and learns what is usual by itself. For Tricord's
-# own ruler: --rule-files patrol.yaml. docs/rules.md says what it records.
+# Anomaly detection rules for the request rate, error ratio and latency of every service that sends spans. The baselines are
+# learned from past data. These rules require Tricord's ruler: --rule-files patrol.yaml. docs/rules.md lists the recorded series.
 #
-# What is unusual is evidence, not a reason to wake anybody: the one alert needs users who notice as well.
+# An anomaly is evidence for an investigation, not a reason to page. The only alert fires when users are also affected.
 groups:
   - name: patrol
     interval: 1m
@@ -11,7 +11,7 @@ groups:
         expr: sum by (service) (rate(traces_spanmetrics_calls_total{span_kind=~"SPAN_KIND_(SERVER|CONSUMER)"}[5m]))
         labels: {anomaly_name: service, anomaly_strategy: seasonal, anomaly_type: requests}
 
-      # The share of requests that fail. Of few requests a single one makes a large share: those services are left out.
+      # Error ratio. Low-traffic services are excluded, because a single failed request would produce a high ratio.
       - record: anomaly:level
         expr: >-
           sum by (service) (
@@ -21,7 +21,7 @@ groups:
           or on (service) 0 * (anomaly:level{anomaly_strategy="seasonal", anomaly_type="requests"} > 0.1)
         labels: {anomaly_name: service, anomaly_strategy: seasonal, anomaly_type: errors}
 
-      # Seconds in which 95 of 100 requests are answered; the second half is for `histograms: native`.
+      # p95 latency in seconds. The second operand of `or` covers `histograms: native`.
       - record: anomaly:level
         expr: >-
           (
@@ -36,7 +36,7 @@ groups:
           and on (service) anomaly:level{anomaly_strategy="seasonal", anomaly_type="requests"} > 0.1
         labels: {anomaly_name: service, anomaly_strategy: seasonal, anomaly_type: latency}
 
-      # The evidence: what lies outside of its band. The bands are some minutes old.
+      # Anomalies: values outside their band. The bands are evaluated less often, so they can be a few minutes old.
       - record: anomaly:outside
         expr: >-
           anomaly:level{anomaly_strategy="seasonal"}
@@ -48,7 +48,7 @@ groups:
           < last_over_time(anomaly:lower_band{anomaly_strategy="seasonal"}[15m])
         labels: {side: below}
 
-      # Users notice where more than 1 % of the calls from outside fail, or 5 of 100 take longer than a second.
+      # Users are affected if more than 1% of external requests fail, or if their p95 latency exceeds 1 second.
       - alert: UnusualService
         expr: >-
           anomaly:outside{anomaly_strategy="seasonal"}
@@ -64,15 +64,16 @@ groups:
         for: 5m
         labels: {severity: info}
         annotations:
-          summary: '{{ $labels.service }}: unusual {{ $labels.anomaly_type }}, and users notice'
+          summary: '{{ $labels.service }}: unusual {{ $labels.anomaly_type }} with user impact'
           description: >-
-            {{ $value | printf "%.3g" }} is {{ $labels.side }} what is usual at this hour, and calls from outside fail or take long.
+            {{ $value | printf "%.3g" }} is {{ $labels.side }} the expected range for this time,
+            and external requests are failing or slow.
 
-  # What is usual changes slowly and takes the most reading.
+  # Baselines change slowly and are the most expensive to compute, so this group has a longer interval.
   - name: patrol-bands
     interval: 5m
     rules:
-      # What may always be added to the usual: requests per second, a share of requests, seconds.
+      # Fixed margins that widen each band, in requests per second, error ratio and seconds.
       - record: anomaly:margin
         expr: '1'
         labels: {anomaly_type: requests}
@@ -83,7 +84,8 @@ groups:
         expr: '0.05'
         labels: {anomaly_type: latency}
 
-      # The hour around this time on the last 7 days, and these 10 minutes of the last 6 hours: unusual is what neither knows.
+      # Uses two baselines: the hour around the current time on each of the last 7 days, and the same 10 minutes in each of the
+      # last 6 hours. A value is anomalous only if it exceeds both.
       - record: anomaly:upper_band
         expr: >-
           max without (season) (
@@ -101,7 +103,7 @@ groups:
           )
           + on (anomaly_type) group_left () anomaly:margin
 
-      # Fewer errors and quicker answers are nothing to look at.
+      # Only the request rate has a lower band, because fewer errors and lower latency are not problems.
       - record: anomaly:lower_band
         expr: >-
           min without (season) (

@@ -1,18 +1,18 @@
-# For `tricord rules test`: what comes each day is usual, what never came is evidence, and only what users notice is an alert.
-# A counter that begins at 0 again has been reset, which rates see through.
+# Tests for `tricord rules test`. A daily pattern is normal, a new pattern is an anomaly, and an anomaly alerts only if it affects
+# users. A counter that restarts at 0 is a counter reset, which rate() handles.
 rule_files: [patrol.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: two days, and what is new on the third at 02:00
+  - name: two days of baseline, then anomalies at 02:00 on the third day
     interval: 1m
     input_series:
-      # Fails from then on, for its users too.
+      # shop starts to fail, including for external requests.
       - {series: 'traces_spanmetrics_calls_total{service="shop", span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_UNSET"}', values: 0+600x3120}
       - {series: 'traces_spanmetrics_calls_total{service="shop", span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_ERROR"}', values: 0x2999 0+150x120}
       - {series: 'traces_service_graph_request_total{client="user", server="shop", connection_type="virtual_node"}', values: 0+600x3120}
       - {series: 'traces_service_graph_request_failed_total{client="user", server="shop", connection_type="virtual_node"}', values: 0x2999 0+150x120}
-      # Becomes slow, for its users too.
+      # search becomes slow, including for external requests.
       - {series: 'traces_spanmetrics_calls_total{service="search", span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_UNSET"}', values: 0+600x3120}
       - {series: 'traces_spanmetrics_latency_bucket{service="search", span_kind="SPAN_KIND_SERVER", le="0.5"}', values: 0+600x2999 0x120}
       - {series: 'traces_spanmetrics_latency_bucket{service="search", span_kind="SPAN_KIND_SERVER", le="2.5"}', values: 0+600x3120}
@@ -20,14 +20,14 @@ tests:
       - {series: 'traces_service_graph_request_server_seconds_bucket{client="user", server="search", connection_type="virtual_node", le="0.5"}', values: 0+600x2999 0x120}
       - {series: 'traces_service_graph_request_server_seconds_bucket{client="user", server="search", connection_type="virtual_node", le="2.5"}', values: 0+600x3120}
       - {series: 'traces_service_graph_request_server_seconds_bucket{client="user", server="search", connection_type="virtual_node", le="+Inf"}', values: 0+600x3120}
-      # Has a hundred times as many messages as ever, which nobody notices.
+      # mail receives 100 times its usual message rate, without affecting users.
       - {series: 'traces_spanmetrics_calls_total{service="mail", span_kind="SPAN_KIND_CONSUMER", status_code="STATUS_CODE_UNSET"}', values: 0+60x2999 0+6000x120}
-      # Works from 02:00 to 03:00 each night.
+      # night is busy from 02:00 to 03:00 every day.
       - {series: 'traces_spanmetrics_calls_total{service="night", span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_UNSET"}', values: 0+60x119 0+6000x59 0+60x1259 0+60x119 0+6000x59 0+60x1259 0+60x119 0+6000x59 0+60x60}
-      # Calls that a service makes are not its own.
+      # A service's outgoing calls (client spans) are not counted.
       - {series: 'traces_spanmetrics_calls_total{service="shop", span_kind="SPAN_KIND_CLIENT", status_code="STATUS_CODE_ERROR"}', values: 0+600x3120}
     promql_expr_test:
-      # In the first night nothing was known of nights.
+      # The first night is an anomaly, because there is no daily baseline yet.
       - expr: anomaly:outside
         eval_time: 2h30m
         exp_samples:
@@ -47,9 +47,9 @@ tests:
         exp_alerts:
           - exp_labels: {service: shop, anomaly_name: service, anomaly_strategy: seasonal, anomaly_type: errors, side: above, severity: info}
             exp_annotations:
-              summary: 'shop: unusual errors, and users notice'
-              description: 0.2 is above what is usual at this hour, and calls from outside fail or take long.
+              summary: 'shop: unusual errors with user impact'
+              description: 0.2 is above the expected range for this time, and external requests are failing or slow.
           - exp_labels: {service: search, anomaly_name: service, anomaly_strategy: seasonal, anomaly_type: latency, side: above, severity: info}
             exp_annotations:
-              summary: 'search: unusual latency, and users notice'
-              description: 2.4 is above what is usual at this hour, and calls from outside fail or take long.
+              summary: 'search: unusual latency with user impact'
+              description: 2.4 is above the expected range for this time, and external requests are failing or slow.

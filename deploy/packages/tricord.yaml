@@ -1,15 +1,16 @@
-# Settings of tricord.service. `tricord --help` lists all of them; lines that begin with # show defaults or examples.
-# After a change: systemctl restart tricord
+# Settings for tricord.service. `tricord --help` lists all settings. The commented-out lines show defaults or examples.
+# To apply a change, run: systemctl restart tricord
 
 data_dir: /var/lib/tricord
 
-# How long data is kept; 0 keeps everything.
+# Retention period. 0 keeps data forever.
 #retention: 30d
 
-# Memory for data and requests; half of the machine's by default.
+# Memory limit for unflushed data and in-flight requests. Defaults to half of the machine's memory.
 #memory_limit: 4GiB
 
-# The ports are open to this machine alone. Say who may come in (web_config, access) before you open them to others.
+# By default, Tricord listens only on localhost. Configure authentication and authorization (web_config, access) before you expose
+# the ports to the network.
 #http_listen: 0.0.0.0:7300
 #otlp_grpc_listen: 0.0.0.0:4317
 #otlp_http_listen: 0.0.0.0:4318

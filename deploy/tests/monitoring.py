@@ -23,10 +23,10 @@ RUNBOOK = "docs/runbook.md"
 
 # Panels that show nothing in a healthy cluster, and why.
 MAY_BE_EMPTY = {
-    "Writing: Writes to shards tried again": "a kind of failure is counted once it has happened",
-    "Writing: Writes to shards given up": "a kind of failure is counted once it has happened",
-    "Replication: Proposals to metadata": "there are none while nothing changes",
-    "Tenants: Requests over a rate": "no tenant has a limit",
+    "Writing: Shard write retries": "a kind of failure is counted once it has happened",
+    "Writing: Failed shard writes": "a kind of failure is counted once it has happened",
+    "Replication: Metadata proposals": "there are none while nothing changes",
+    "Tenants: Rate-limited requests": "no tenant has a limit",
     "Tenants: Traces by rule": "rules judge traces that are a day old",
 }
 # Alerts for a cluster that has lost a process of a role.

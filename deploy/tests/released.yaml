@@ -1,4 +1,4 @@
-# The base of release 0.1.0 as kustomize renders it. What is new must apply over it.
+# The base of release 0.1.0, as rendered by kustomize. The current manifests must apply cleanly on top of it.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# Every value of the chart in use, so that the test of it sees all templates.
+# Sets every chart value, so that the chart test renders all templates.
 fullnameOverride: observed
 image: {repository: registry.example/tricord, digest: "sha256:0123456789012345678901234567890123456789012345678901234567890123"}
 imagePullSecrets: [{name: registry}]

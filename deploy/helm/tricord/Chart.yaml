@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tricord
-description: Metrics, traces and logs in one store, as a cluster
+description: A Tricord cluster, an observability backend for metrics, traces and logs
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,22 +1,22 @@
-# Without any change these values make the same objects as deploy/kubernetes/base.
+# The default values render the same objects as deploy/kubernetes/base.
 
 nameOverride: ""
 fullnameOverride: ""
 
 image:
   repository: tricord
-  tag: ""              # the chart's appVersion by default
-  digest: ""           # counts instead of the tag
+  tag: ""              # defaults to the chart's appVersion
+  digest: ""           # takes precedence over the tag
   pullPolicy: ""
 imagePullSecrets: []
 
-# Settings of all processes, as docs/configuration.md names their variables. A change restarts them.
+# Environment variables for all processes; see docs/configuration.md. Changing one restarts the pods.
 settings:
-  TRICORD_REPLICAS: 3          # this and the next two count when the cluster is created
+  TRICORD_REPLICAS: 3          # this setting and the next two apply only when the cluster is created
   TRICORD_MIN_INSYNC: 2
   TRICORD_SHARDS: 64
 
-# What follows, up to the roles, holds for the pods of all roles. It can also stand below a role, and counts there instead.
+# The values from here through `scheme` apply to the pods of all roles. To override one for a role, set it under that role.
 serviceAccount:
   create: false
   name: ""
@@ -39,11 +39,11 @@ securityContext:
 nodeSelector: {}
 tolerations: []
 affinity: {}
-topologySpreadConstraints: []  # by default over zones and nodes, as far as possible
+topologySpreadConstraints: []  # by default, pods are spread across zones and nodes on a best-effort basis
 env: []
 extraVolumes: []
 extraVolumeMounts: []
-scheme: HTTP                   # of the probes and of serviceMonitor: HTTPS where TRICORD_WEB_CONFIG has TLS
+scheme: HTTP                   # for probes and the ServiceMonitor; set to HTTPS if TRICORD_WEB_CONFIG enables TLS
 
 metadata:
   replicas: 3                  # 3 or 5
@@ -62,7 +62,7 @@ querier:                       # the data nodes
     size: 100Gi
     storageClassName: ""
 ingester:
-  replicas: 2                  # null where an autoscaler decides
+  replicas: 2                  # set to null if an autoscaler manages the replica count
   resources:
     requests: {cpu: "1", memory: 2Gi}
     limits: {memory: 2Gi}
@@ -85,14 +85,15 @@ ingress:
   hosts: []                    # [{host: tricord.example.com, role: proxy, port: http}]
   tls: []
 
-# Lets in only Tricord's own processes, and namespaces or pods beside it with the label tricord-reader or tricord-sender: "true".
+# Allows incoming traffic only from Tricord's own pods and from clients labeled tricord-reader: "true" or tricord-sender: "true".
+# Put the label on a namespace, or on a pod in Tricord's namespace.
 networkPolicy:
   enabled: false
 
 serviceMonitor:
   enabled: false
-  labels: {}                   # those that your Prometheus looks for
+  labels: {}                   # labels that match the serviceMonitorSelector of your Prometheus
   tlsConfig: {}
 
-# Further objects; they may be templates.
+# Additional objects to deploy. They may contain Helm templates.
 extraObjects: []

@@ -1,4 +1,4 @@
-# Takes OTLP and remote write; stores nothing.
+# Ingesters accept OTLP and remote write requests. They are stateless.
 apiVersion: v1
 kind: Service
 metadata:
@@ -105,7 +105,7 @@ spec:
             periodSeconds: 5
           lifecycle:
             preStop:
-              # Endpoints stop naming the pod before the process stops taking requests.
+              # Allows time for the pod to be removed from Service endpoints before it stops accepting requests.
               sleep:
                 seconds: 5
           resources:

@@ -6,7 +6,7 @@ resources:
   - querier.yaml
   - ingester.yaml
   - proxy.yaml
-# Selectors and claims have these labels too. Neither can change where they are in use.
+# These labels are also used in selectors and volume claim templates, which are immutable after deployment.
 labels:
   - pairs:
       app.kubernetes.io/name: tricord
@@ -16,7 +16,7 @@ configMapGenerator:
   - name: tricord-cluster
     literals:
       - TRICORD_METADATA=tricord-metadata-0.tricord-metadata:7301,tricord-metadata-1.tricord-metadata:7301,tricord-metadata-2.tricord-metadata:7301
-      # Metadata members create the cluster where there is none. The next three count only then.
+      # The metadata members create the cluster if it does not exist. The replica and shard settings apply only at creation.
       - TRICORD_CREATE_CLUSTER=true
       - TRICORD_REPLICAS=3
       - TRICORD_MIN_INSYNC=2

@@ -1,4 +1,4 @@
-# The Raft group that owns the shard map: small, and three of them so that one may be away.
+# The metadata Raft group, which owns the shard map. Three small members tolerate the loss of one.
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/component: metadata
 spec:
   clusterIP: None
-  # Peers must find each other before any of them is ready.
+  # Peers must be able to resolve each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/component: metadata
@@ -28,7 +28,7 @@ metadata:
 spec:
   serviceName: tricord-metadata
   replicas: 3
-  # A cold start needs all of them at once: one at a time would wait for a readiness that needs the others.
+  # Start all pods in parallel. An ordered cold start would deadlock, because a pod needs its peers to become ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -104,7 +104,7 @@ spec:
             periodSeconds: 5
           lifecycle:
             preStop:
-              # Endpoints stop naming the pod before the process stops taking requests.
+              # Allows time for the pod to be removed from Service endpoints before it stops accepting requests.
               sleep:
                 seconds: 5
           resources:

@@ -1,4 +1,4 @@
-# Answers Grafana; stores nothing.
+# Proxies serve the query APIs that Grafana uses. They are stateless.
 apiVersion: v1
 kind: Service
 metadata:
@@ -93,7 +93,7 @@ spec:
             periodSeconds: 5
           lifecycle:
             preStop:
-              # Endpoints stop naming the pod before the process stops taking requests.
+              # Allows time for the pod to be removed from Service endpoints before it stops accepting requests.
               sleep:
                 seconds: 5
           resources:

@@ -1,4 +1,4 @@
-# A ConfigMap for each dashboard: together they would be too large for one.
+# One ConfigMap per dashboard, because the dashboards together are too large for a single ConfigMap.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 generatorOptions:

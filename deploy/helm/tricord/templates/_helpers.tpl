@@ -8,7 +8,7 @@
 {{ default $full .Values.fullnameOverride | trunc 50 | trimSuffix "-" }}
 {{- end }}
 
-{{/* Of selectors and claims too, which cannot change: no version here. */}}
+{{/* These labels are used in selectors and volume claim templates, which are immutable, so they omit the version. */}}
 {{- define "tricord.selectorLabels" -}}
 app.kubernetes.io/name: {{ include "tricord.name" . }}
 app.kubernetes.io/part-of: tricord
@@ -30,7 +30,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $all := dict "TRICORD_METADATA" (join "," $members) "TRICORD_CREATE_CLUSTER" "true"
   "TRICORD_HTTP_LISTEN" "0.0.0.0:7300" "TRICORD_RPC_LISTEN" "0.0.0.0:7301"
   "TRICORD_DATA_DIR" "/var/lib/tricord" "TRICORD_LOG_FORMAT" "json" -}}
-{{- /* Not `merge`, which treats false, 0 and "" as unset. */ -}}
+{{- /* Avoid `merge`, because it treats false, 0 and "" as unset. */ -}}
 {{- range $key, $value := .Values.settings -}}
 {{- $_ := set $all $key (kindIs "float64" $value | ternary (int64 $value) $value | toString) -}}
 {{- end -}}

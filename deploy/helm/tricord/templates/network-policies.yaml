@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicy.enabled }}
 {{- $name := include "tricord.fullname" . }}
 {{- $own := include "tricord.selectorLabels" . }}
-# Nothing comes in or goes out but calls between the processes, questions for names, and what is allowed below.
+# Denies all traffic except RPC between Tricord processes, DNS lookups and the traffic allowed below.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,7 +17,7 @@ spec:
             matchLabels: {{- $own | nindent 14 }}
       ports:
         - port: 7301
-        # Proxies ask each other for the state of rules.
+        # Proxies query each other for rule state.
         - port: 7300
   egress:
     - to:
@@ -25,14 +25,14 @@ spec:
             matchLabels: {{- $own | nindent 14 }}
       ports:
         - port: 7301
-        # Proxies ask each other for the state of rules.
+        # Proxies query each other for rule state.
         - port: 7300
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Alertmanagers, keys of an identity provider, and object storage for backups.
+    # Alertmanagers, an identity provider's signing keys, and object storage for backups.
     - ports:
         - port: 9093
         - port: 443

@@ -1,11 +1,11 @@
-# As many ingesters and proxies as their work needs. Data nodes stay as many as they are: each one has to be drained first.
+# Autoscales ingesters and proxies. Data nodes are not autoscaled, because a node must be drained before it is removed.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 namespace: tricord
 resources:
   - autoscalers.yaml
 patches:
-  # Or each apply would set it back.
+  # Remove the fixed replica count. Otherwise, every apply would override the autoscaler.
   - target: {kind: Deployment}
     patch: |-
       - {op: remove, path: /spec/replicas}

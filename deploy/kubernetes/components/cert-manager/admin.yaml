@@ -1,4 +1,4 @@
-# How `tricord cluster` and `tricord tenant` show who they are.
+# The TLS configuration that `tricord cluster` and `tricord tenant` use to authenticate.
 tls_server_config:
   cert_file: ../admin-tls/tls.crt
   key_file: ../admin-tls/tls.key

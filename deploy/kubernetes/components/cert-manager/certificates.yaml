@@ -1,4 +1,4 @@
-# An authority for this cluster alone. Another one can sign for the ports of users: change the issuerRef of tricord-web.
+# A CA for this cluster only. To use another CA for the client-facing ports, change the issuerRef of tricord-web.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -28,7 +28,7 @@ spec:
   ca:
     secretName: tricord-ca
 ---
-# For the ports of users.
+# The certificate for the client-facing ports.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -41,7 +41,7 @@ spec:
   usages: [digital signature, server auth]
   issuerRef:
     name: tricord-ca
-  # By which senders and Grafana call the services. The second and third have the namespace.
+  # The Service names that clients and Grafana connect to. The second and third form of each name include the namespace.
   dnsNames:
     - tricord-ingester
     - tricord-ingester.tricord
@@ -54,7 +54,7 @@ spec:
     - tricord.tricord.svc
     - localhost
 ---
-# The next five are for calls between Tricord's processes. The URI of each says what its owner may ask of others.
+# The next five certificates are for internal RPC. The URI in each certificate determines which calls its holder may make.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -75,7 +75,7 @@ spec:
     - tricord-metadata-3.tricord-metadata
     - tricord-metadata-4.tricord-metadata
 ---
-# Further data nodes need their names here before they start.
+# Before you add data nodes, add their DNS names to this certificate.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -147,7 +147,7 @@ spec:
   dnsNames:
     - tricord-proxy
 ---
-# For `tricord cluster` and `tricord tenant`, and for a single process, which asks nothing of others.
+# The certificate for `tricord cluster` and `tricord tenant`, and for a single process, which makes no calls to other processes.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -163,5 +163,5 @@ spec:
   uris: ['spiffe://tricord/tricord-admin']
   dnsNames:
     - tricord
-  # Where commands look for the single process in whose pod they run.
+  # The addresses that commands connect to when they run inside the pod of a single process.
   ipAddresses: [127.0.0.1, 0.0.0.0]

@@ -1,4 +1,5 @@
-# `kubectl exec` gives commands the variables of the container; the member itself has a flag, which wins.
+# Commands run with `kubectl exec` inherit the container's environment, so they use the admin certificate. The metadata member
+# itself uses its --rpc-tls flag, which takes precedence.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

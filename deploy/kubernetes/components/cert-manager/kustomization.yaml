@@ -1,4 +1,4 @@
-# Encrypts all ports, with certificates that cert-manager makes and renews. Between Tricord's processes they say who calls.
+# Enables TLS on all ports, with certificates that cert-manager issues and renews. Internal RPC uses mutual TLS.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 namespace: tricord
@@ -10,7 +10,7 @@ configMapGenerator:
     literals:
       - TRICORD_WEB_CONFIG=/etc/tricord/config/web.yaml
       - TRICORD_RPC_TLS=/etc/tricord/config/rpc.yaml
-  # Read again when it changes: so its name stays, and nothing restarts.
+  # Tricord reloads these files when they change, so the ConfigMap has a fixed name and a change restarts no pods.
   - name: tricord-config
     files:
       - web.yaml
@@ -21,7 +21,7 @@ configMapGenerator:
 patches:
   - target: {kind: StatefulSet|Deployment}
     path: workloads.yaml
-  # Each process has the certificate of its role.
+  # Each process uses the certificate for its role.
   - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/component=metadata}
     patch: |-
       - op: add
@@ -47,13 +47,13 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: {name: rpc-tls, secret: {secretName: tricord-admin-tls, defaultMode: 0440}}
-  # Commands that run in the pods of metadata members have another one: who has those pods decides about the cluster anyway.
+  # Commands run in metadata pods use the admin certificate. Access to those pods already gives full control of the cluster.
   - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/component=metadata}
     path: commands.yaml
   - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/component=metadata}
     patch: |-
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --rpc-tls=/etc/tricord/config/rpc.yaml}
-  # Those of the component service-monitor, where it stands before this one.
+  # Switches the ServiceMonitor to HTTPS. This applies only if the service-monitor component is listed before this component.
   - target: {kind: ServiceMonitor}
     patch: |-
       - op: add

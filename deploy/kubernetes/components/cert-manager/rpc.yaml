@@ -1,4 +1,4 @@
-# How Tricord's processes know each other.
+# The mutual TLS configuration for RPC between Tricord processes.
 tls_server_config:
   cert_file: ../rpc-tls/tls.crt
   key_file: ../rpc-tls/tls.key

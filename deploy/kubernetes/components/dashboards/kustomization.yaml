@@ -1,4 +1,4 @@
-# ConfigMaps for the sidecar of Grafana's chart, which looks for their label.
+# Dashboard ConfigMaps. The sidecar in the Grafana Helm chart discovers them by label.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 namespace: tricord

@@ -1,4 +1,4 @@
-# Lets nobody reach Tricord's pods but each other, and those that have a label: see policies.yaml.
+# Allows incoming traffic only from Tricord's own pods and from labeled clients; see policies.yaml.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 namespace: tricord

@@ -1,4 +1,4 @@
-# Nothing comes in or goes out but calls between Tricord's processes, questions for names, HTTPS and alerts to elsewhere, and what is allowed below.
+# Denies all traffic except RPC between Tricord processes, DNS lookups, outgoing HTTPS and alerts, and the traffic allowed below.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -15,7 +15,7 @@ spec:
               app.kubernetes.io/name: tricord
       ports: &rpc
         - port: 7301
-        # Proxies ask each other for the state of rules.
+        # Proxies query each other for rule state.
         - port: 7300
   egress:
     - to: *tricord
@@ -25,12 +25,13 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Alertmanagers, keys of an identity provider, and object storage for backups.
+    # Alertmanagers, an identity provider's signing keys, and object storage for backups.
     - ports:
         - port: 9093
         - port: 443
 ---
-# Grafana, and Prometheus where it scrapes: all pods of namespaces with the label, and pods with it beside Tricord.
+# Allows readers, such as Grafana or a Prometheus server that scrapes Tricord. Put the label on a namespace to allow all of its
+# pods, or on a single pod in Tricord's namespace.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -50,7 +51,7 @@ spec:
       ports:
         - port: 7300
 ---
-# Collectors, Prometheus with remote write, log shippers.
+# Allows writers, such as collectors, Prometheus remote write and log shippers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

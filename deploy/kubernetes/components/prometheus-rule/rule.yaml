@@ -12,8 +12,8 @@ spec:
           for: 5m
           labels: {severity: critical}
           annotations:
-            summary: No Tricord process is seen
-            description: No metrics of Tricord have arrived for 5 minutes.
+            summary: No Tricord metrics are arriving
+            description: No metrics have been received from any Tricord process for 5 minutes.
             runbook_url: docs/runbook.md#tricordabsent
 
         - alert: TricordMetadataUnreachable
@@ -21,10 +21,10 @@ spec:
           for: 3m
           labels: {severity: critical}
           annotations:
-            summary: '{{ $labels.instance }} reaches no metadata'
+            summary: '{{ $labels.instance }} cannot reach the metadata service'
             description: >-
-              No metadata member has confirmed the shard map of {{ $labels.instance }} for
-              {{ $value | humanizeDuration }}. Nothing can change in the cluster while a majority is away.
+              No metadata member has confirmed the shard map of {{ $labels.instance }} for {{ $value | humanizeDuration }}.
+              Failover and other cluster changes are impossible without a metadata quorum.
             runbook_url: docs/runbook.md#tricordmetadataunreachable
 
         - alert: TricordMetadataMemberAway
@@ -32,8 +32,10 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'Metadata members away: {{ $value }}'
-            description: The leading metadata member hears nothing from others. Of three one may be lost, of five two.
+            summary: 'Metadata members down: {{ $value }}'
+            description: >-
+              Some metadata members are not responding to the leader. A group of three tolerates the loss of one member, and a
+              group of five tolerates the loss of two.
             runbook_url: docs/runbook.md#tricordmetadatamemberaway
 
         - alert: TricordDataNodeAway
@@ -41,8 +43,8 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: 'Data nodes away: {{ $value }}'
-            description: Heartbeats of registered data nodes do not arrive. Their shards are served by other copies.
+            summary: 'Data nodes down: {{ $value }}'
+            description: Some registered data nodes are not sending heartbeats. Other replicas are serving their shards.
             runbook_url: docs/runbook.md#tricorddatanodeaway
 
         - alert: TricordShardsWithoutPrimary
@@ -51,7 +53,7 @@ spec:
           labels: {severity: critical}
           annotations:
             summary: 'Shards without a live primary: {{ $value }}'
-            description: No replica of these shards takes writes. Senders are told to come again.
+            description: No replica of these shards can accept writes. Clients receive a retryable error.
             runbook_url: docs/runbook.md#tricordshardswithoutprimary
 
         - alert: TricordShardsReadOnly
@@ -59,18 +61,18 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: 'Shards that take no writes: {{ $value }}'
-            description: These shards have fewer live copies than a write needs. Senders are told to come again.
+            summary: 'Read-only shards: {{ $value }}'
+            description: These shards have fewer live replicas than a write requires. Clients receive a retryable error.
             runbook_url: docs/runbook.md#tricordshardsreadonly
 
-        # A lost node's copies are made anew after 15 minutes (--node-gone-after).
+        # A lost node's replicas are recreated on other nodes after 15 minutes (--node-gone-after).
         - alert: TricordShardsShortOfCopies
           expr: tricord_metadata_shards_under_replicated > 0 and tricord_metadata_is_leader == 1
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: 'Shards short of copies: {{ $value }}'
-            description: These shards have had fewer live in-sync copies than wanted for half an hour.
+            summary: 'Under-replicated shards: {{ $value }}'
+            description: Some shards have had fewer live in-sync replicas than the replication factor for 30 minutes.
             runbook_url: docs/runbook.md#tricordshardsshortofcopies
 
         - alert: TricordRestarts
@@ -78,7 +80,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: '{{ $labels.instance }} keeps restarting'
-            description: '{{ $labels.instance }} has started {{ $value }} times in half an hour.'
+            description: '{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes.'
             runbook_url: docs/runbook.md#tricordrestarts
 
         - alert: TricordBuildsMixed
@@ -86,16 +88,16 @@ spec:
           for: 2h
           labels: {severity: warning}
           annotations:
-            summary: '{{ $value }} builds of Tricord run side by side'
-            description: Processes of {{ $value }} versions have run for two hours. An upgrade was not finished.
+            summary: '{{ $value }} different Tricord versions are running'
+            description: The cluster has been running mixed versions for two hours. An upgrade is incomplete.
             runbook_url: docs/runbook.md#tricordbuildsmixed
 
         - alert: TricordPanic
           expr: increase(tricord_proxy_panics_total[15m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: '{{ $labels.instance }} has panicked while answering'
-            description: A query on {{ $labels.instance }} has met a bug in Tricord. The process goes on.
+            summary: A query panicked on {{ $labels.instance }}
+            description: A query on {{ $labels.instance }} triggered a bug in Tricord. The process is still running.
             runbook_url: docs/runbook.md#tricordpanic
 
     - name: tricord-data
@@ -105,16 +107,16 @@ spec:
           for: 15m
           labels: {severity: critical}
           annotations:
-            summary: '{{ $labels.instance }} has damaged data'
-            description: Data on {{ $labels.instance }} is damaged, and has not been copied again from another replica.
+            summary: '{{ $labels.instance }} has corrupt data'
+            description: Data on {{ $labels.instance }} is corrupt and has not been restored from another replica.
             runbook_url: docs/runbook.md#tricorddatadamaged
 
         - alert: TricordDamageFound
           expr: increase(tricord_querier_damage_found_total[1d]) > 0
           labels: {severity: warning}
           annotations:
-            summary: The disk of {{ $labels.instance }} has damaged data
-            description: Stored data on {{ $labels.instance }} was found damaged in the last day. The disk may be failing.
+            summary: Data corruption was detected on {{ $labels.instance }}
+            description: Corrupt data was found on {{ $labels.instance }} within the last day. The disk may be failing.
             runbook_url: docs/runbook.md#tricorddamagefound
 
         - alert: TricordDiskNearlyFull
@@ -122,11 +124,11 @@ spec:
           for: 15m
           labels: {severity: critical}
           annotations:
-            summary: The disk of {{ $labels.instance }} is nearly full
-            description: '{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free.'
+            summary: The disk on {{ $labels.instance }} is nearly full
+            description: Only {{ $value | humanizePercentage }} of the disk on {{ $labels.instance }} is free.
             runbook_url: docs/runbook.md#tricorddisknearlyfull
 
-        # The first hours of a node say nothing of the days to come.
+        # Requires 3 hours of history, because a new node's initial disk growth does not predict its later growth.
         - alert: TricordDiskFullSoon
           expr: >-
             predict_linear(tricord_querier_disk_free_bytes[12h], 3 * 86400) < 0
@@ -135,8 +137,9 @@ spec:
           for: 1h
           labels: {severity: warning}
           annotations:
-            summary: The disk of {{ $labels.instance }} will be full within three days
-            description: At the rate of the last 12 hours the disk of {{ $labels.instance }} is full within three days.
+            summary: The disk on {{ $labels.instance }} will be full within three days
+            description: >-
+              At the growth rate of the last 12 hours, the disk on {{ $labels.instance }} will be full within three days.
             runbook_url: docs/runbook.md#tricorddiskfullsoon
 
         - alert: TricordReplicationLags
@@ -144,8 +147,8 @@ spec:
           for: 15m
           labels: {severity: warning}
           annotations:
-            summary: Replicas lag behind {{ $labels.instance }}
-            description: '{{ $labels.instance }} keeps {{ $value | humanize1024 }}B of log for replicas that lag.'
+            summary: Replicas are lagging behind {{ $labels.instance }}
+            description: '{{ $labels.instance }} is retaining {{ $value | humanize1024 }}B of WAL for lagging replicas.'
             runbook_url: docs/runbook.md#tricordreplicationlags
 
         - alert: TricordMaintenanceFails
@@ -153,18 +156,19 @@ spec:
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: Maintenance of the store fails on {{ $labels.instance }}
-            description: '{{ $labels.instance }} cannot write out, merge or drop data.'
+            summary: Storage maintenance is failing on {{ $labels.instance }}
+            description: Flushes, compactions or retention runs are failing on {{ $labels.instance }}.
             runbook_url: docs/runbook.md#tricordmaintenancefails
 
-        # 0 where there is none yet; the first backup may take hours. A process that is gone tells nothing new.
+        # The metric is 0 until the first backup succeeds, which can take hours. max_over_time keeps the last value of a
+        # process that has exited.
         - alert: TricordBackupTooOld
           expr: time() - max by (cluster, namespace) (max_over_time(tricord_backup_last_success_timestamp_seconds[14d])) > 2 * 86400
           for: 6h
           labels: {severity: warning}
           annotations:
-            summary: There is no new backup
-            description: No backup of the cluster has succeeded for two days.
+            summary: There is no recent backup
+            description: No cluster backup has succeeded in the last two days.
             runbook_url: docs/runbook.md#tricordbackuptooold
 
     - name: tricord-requests
@@ -175,8 +179,10 @@ spec:
           for: 10m
           labels: {severity: critical}
           annotations:
-            summary: '{{ $labels.instance }} gives incomplete answers'
-            description: Answers of {{ $labels.instance }} lack shards, or may lack the newest writes. They say so.
+            summary: '{{ $labels.instance }} is returning incomplete query results'
+            description: >-
+              Query results from {{ $labels.instance }} are missing shards or may be missing the most recent writes. The
+              responses are marked as incomplete.
             runbook_url: docs/runbook.md#tricordanswersincomplete
 
         - alert: TricordWritesRefused
@@ -186,10 +192,10 @@ spec:
           for: 10m
           labels: {severity: critical}
           annotations:
-            summary: '{{ $labels.instance }} refuses writes'
+            summary: '{{ $labels.instance }} is rejecting writes'
             description: >-
-              {{ $value | humanizePercentage }} of the writes to {{ $labels.instance }} are refused for now. Senders lose
-              data once their own queues are full.
+              {{ $value | humanizePercentage }} of writes to {{ $labels.instance }} are rejected with a retryable error.
+              Clients will lose data when their own queues fill up.
             runbook_url: docs/runbook.md#tricordwritesrefused
 
         - alert: TricordQueriesRefused
@@ -198,8 +204,8 @@ spec:
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: '{{ $labels.instance }} refuses queries'
-            description: Too many queries wait on {{ $labels.instance }}, or their answers have no room in memory.
+            summary: '{{ $labels.instance }} is rejecting queries'
+            description: Too many queries are queued on {{ $labels.instance }}, or their results do not fit in memory.
             runbook_url: docs/runbook.md#tricordqueriesrefused
 
         - alert: TricordQueriesSlow
@@ -208,7 +214,7 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: Queries on {{ $labels.instance }} are slow
-            description: One query of a hundred on {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more.
+            description: The p99 query latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
             runbook_url: docs/runbook.md#tricordqueriesslow
 
         - alert: TricordMemoryNearlyFull
@@ -220,8 +226,8 @@ spec:
           annotations:
             summary: '{{ $labels.instance }} is near its memory limit'
             description: >-
-              Data and requests hold {{ $value | humanizePercentage }} of the memory_limit of {{ $labels.instance }}. At
-              the limit it refuses requests.
+              Unflushed data and in-flight requests are using {{ $value | humanizePercentage }} of memory_limit on
+              {{ $labels.instance }}. At the limit, the process rejects requests.
             runbook_url: docs/runbook.md#tricordmemorynearlyfull
 
         - alert: TricordSpanMetricsOverLimit
@@ -229,8 +235,9 @@ spec:
           for: 1h
           labels: {severity: warning}
           annotations:
-            summary: Spans have too many names
-            description: A tenant's spans have too many sets of labels. Metrics of new ones are kept by service alone.
+            summary: Span metrics have reached their cardinality limit
+            description: >-
+              A tenant's spans have too many distinct label sets. Spans with new label sets are counted by service only.
             runbook_url: docs/runbook.md#tricordspanmetricsoverlimit
 
     - name: tricord-settings
@@ -242,8 +249,9 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: A file of settings is broken on {{ $labels.instance }}
-            description: The file of {{ $labels.file }} on {{ $labels.instance }} is wrong. What held before stays in force.
+            summary: Configuration reload failed on {{ $labels.instance }}
+            description: >-
+              The {{ $labels.file }} file on {{ $labels.instance }} is invalid. The previous configuration remains in effect.
             runbook_url: docs/runbook.md#tricordreloadfailed
 
         - alert: TricordCertificateEnds
@@ -254,7 +262,7 @@ spec:
           for: 1h
           labels: {severity: warning}
           annotations:
-            summary: A certificate of {{ $labels.instance }} ends soon
+            summary: A TLS certificate on {{ $labels.instance }} expires soon
             description: >-
-              The certificate in the {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
+              The {{ $labels.file }} certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
             runbook_url: docs/runbook.md#tricordcertificateends

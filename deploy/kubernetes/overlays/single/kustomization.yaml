@@ -1,4 +1,4 @@
-# One process with every role and one volume: no second copy of anything, and nothing to coordinate.
+# A single process that runs all roles, with one volume and no replication.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: tricord

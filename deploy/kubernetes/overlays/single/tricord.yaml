@@ -1,4 +1,4 @@
-# For senders, Grafana, and `tricord cluster`, which backs up and restores.
+# The Service for writes, queries, and backup and restore with `tricord cluster`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -86,7 +86,7 @@ spec:
             periodSeconds: 5
           lifecycle:
             preStop:
-              # Endpoints stop naming the pod before the process stops taking requests.
+              # Allows time for the pod to be removed from Service endpoints before it stops accepting requests.
               sleep:
                 seconds: 5
           resources:

@@ -1,4 +1,4 @@
-# For a laptop's cluster (kind, minikube): the same roles with small requests and one copy of each stateless role.
+# For a local cluster (kind, minikube): the same roles, with small resource requests and one pod for each stateless role.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# A StatefulSet of data nodes in each of three zones. a/, b/ and c/ say which: write the names of your cloud's zones there.
+# One StatefulSet of data nodes in each of three zones. Set your cloud provider's zone names in a/, b/ and c/.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

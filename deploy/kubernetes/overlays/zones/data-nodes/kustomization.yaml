@@ -1,4 +1,4 @@
-# Only the data nodes of the base.
+# Selects only the data nodes from the base.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -13,7 +13,8 @@ patches:
         name: any
   - target: {kind: StatefulSet, name: tricord-metadata}
     patch: *delete
-  # Several StatefulSets would restart at once, and with them all copies of a shard. So a pod changes when it is deleted.
+  # Update a pod only when it is deleted. Rolling updates would run in all zones concurrently and could restart every replica of a
+  # shard at the same time.
   - target: {kind: StatefulSet, name: tricord-querier}
     patch: |-
       - {op: add, path: /spec/updateStrategy, value: {type: OnDelete}}

@@ -1,4 +1,4 @@
-# The base without its data nodes. Metadata members are in different zones, or not at all.
+# The base without its data nodes. Spreading the metadata members across zones is required instead of best-effort.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
