@@ -422,11 +422,11 @@ mod tests {
     async fn cleanup_keeps_a_marker_that_is_being_written() {
         let dir = tempfile::tempdir().unwrap();
         let location = BackupLocation::open(dir.path(), []).unwrap();
-        let marker = InProgressMarker::set(&location, &name(1)).await.unwrap();
+        let marker = InProgressMarker::acquire(&location, &name(1)).await.unwrap();
         let temporary = format!("{}/{MARKER_FILE}.0000abcd.new", name(2));
         location.write(&temporary, Bytes::new()).await.unwrap();
         clean_up(&location, &mut ManifestCache::default(), &marker, "a", Some(1)).await.unwrap();
-        assert!(all(&location).await.contains(&temporary));
+        assert!(data_files(&location).await.contains(&temporary));
     }
 
     #[tokio::test]
