@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
+use tricord_cluster_status::pluralize;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{ByteSize, NodeId, ShardId};
 use tricord_routing::ShardMap;
 use tricord_runtime::ByteThrottle;
-use tricord_view::pluralize;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 

@@ -6,7 +6,7 @@ use super::{DependencyGraph, packages, short_name};
 
 /// The crates in `shared/`, each with its permitted dependencies.
 const SHARED_CRATES: &[(&str, &[&str])] = &[
-    ("files", &[]),
+    ("file-io", &[]),
     ("model", &[]),
     ("series", &[]),
     ("routing", &["model"]),
@@ -17,23 +17,23 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("traceql", &["model", "series", "promql"]),
     ("promqltest", &["model", "promql"]),
     ("relabel", &["model", "promql"]),
-    ("rocks", &["files", "model"]),
+    ("rocks", &["file-io", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
     ("wire", &["model"]),
-    ("view", &["wire"]),
+    ("cluster-status", &["wire"]),
     ("runtime", &["model"]),
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
     ("http-server", &["model", "runtime", "auth", "telemetry"]),
-    ("discovery", &["files", "model", "relabel", "runtime", "yaml"]),
-    ("metadata-client", &["files", "model", "routing", "wire", "view", "runtime", "auth"]),
+    ("discovery", &["file-io", "model", "relabel", "runtime", "yaml"]),
+    ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("testkit", &["model"]),
 ];
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
 const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
-    ("storage", "querier", &["files", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
+    ("storage", "querier", &["file-io", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
     (
         "proxy-engine",
         "proxy",
@@ -52,7 +52,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
-    ("alertmanager", "ruler", &["files", "model", "relabel", "discovery", "runtime", "yaml"]),
+    ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];
 
 /// These crates depend only on `shared/` and their own subcrates, never on each other.

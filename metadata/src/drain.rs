@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use tricord_cluster_status::format_bytes;
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::NodeInfo;
-use tricord_view::format_bytes;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tricord_cluster_status::ClusterView;
 use tricord_metadata_client::ClusterHandle;
 use tricord_proxy_engine::Error;
-use tricord_view::ClusterView;
 
 /// How long a result is reused, counted from the start of its call.
 const CACHE_TTL: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use anyhow::{Context, Result};
-pub(crate) use tricord_view::format_bytes;
-use tricord_view::pluralize;
+pub(crate) use tricord_cluster_status::format_bytes;
+use tricord_cluster_status::pluralize;
 
 /// Writes text to stdout. A closed pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {

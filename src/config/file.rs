@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use tricord_files::read_to_end_limited;
+use tricord_file_io::read_to_end_limited;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The size limit for recording and alerting rule files and their test files.

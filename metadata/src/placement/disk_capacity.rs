@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_cluster_status::disk::DiskUsage;
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardConfig;
-use tricord_view::disk::DiskUsage;
 use tricord_wire::proto::metadata::HeartbeatRequest;
 
 use crate::state::ClusterState;

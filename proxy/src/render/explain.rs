@@ -7,11 +7,11 @@ mod subplans;
 
 use std::fmt::Write as _;
 
+use tricord_cluster_status::format_count;
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
 use tricord_proxy_engine::promql::{QueryResult, QueryTimings, SubplanReport};
 use tricord_proxy_engine::scatter::CallReport;
-use tricord_view::format_count;
 
 pub use subplans::{SubplanExplainOutput, render_subplans};
 

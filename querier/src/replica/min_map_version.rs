@@ -53,7 +53,7 @@ impl MinMapVersion {
         let mut current = self.version.lock();
         if version > *current {
             let path = self.dir.join(FILE_NAME);
-            tricord_files::replace(&path, version.to_string().as_bytes())
+            tricord_file_io::replace(&path, version.to_string().as_bytes())
                 .map_err(|error| Error::io("write", &path, &error))?;
             *current = version;
         }

@@ -62,7 +62,7 @@ pub(crate) fn read_map(dir: &Path) -> Vec<u8> {
 
 fn write_map(dir: &Path, map: &[u8]) -> io::Result<()> {
     let crc = crc32c::crc32c(map).to_be_bytes();
-    tricord_files::replace(&dir.join(MAP_FILE), &[&crc, map].concat())
+    tricord_file_io::replace(&dir.join(MAP_FILE), &[&crc, map].concat())
 }
 
 impl ReplicaManager {

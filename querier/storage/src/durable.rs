@@ -10,5 +10,5 @@ use crate::Error;
 /// [`Error::Io`] if the disk is full or fails.
 pub(crate) fn replace(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
     let path = dir.join(name);
-    tricord_files::replace(&path, bytes).map_err(|error| Error::io("write", &path, &error))
+    tricord_file_io::replace(&path, bytes).map_err(|error| Error::io("write", &path, &error))
 }

@@ -48,7 +48,7 @@ impl InlineOrFile {
         match self {
             Self::Inline(text) => Ok(text.0.clone()),
             Self::File(path) => {
-                let bytes = tricord_files::read_limited(path, MAX_FILE_BYTES);
+                let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES);
                 let text = String::from_utf8(bytes.map_err(|error| error.to_string())?);
                 Ok(text.map_err(|_| format!("{} is not valid UTF-8", path.display()))?.trim().to_owned())
             }

@@ -59,7 +59,7 @@ pub(crate) fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
 
 /// Reads the target groups of a file, using blocking I/O.
 pub(crate) fn read_groups(path: &Path) -> Result<Vec<TargetGroup>, String> {
-    let bytes = tricord_files::read_limited(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
+    let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
     let text = tricord_yaml::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
     if text.trim().is_empty() {
         // The file may be in the middle of being rewritten.

@@ -110,7 +110,7 @@ impl NodeIdentity {
         let path = dir.join(FILE_NAME);
         let write = || {
             fs::create_dir_all(dir)?;
-            tricord_files::replace(&path, &serde_json::to_vec_pretty(self)?)
+            tricord_file_io::replace(&path, &serde_json::to_vec_pretty(self)?)
         };
         write().map_err(|source: io::Error| IdentityError::Io { path: path.clone(), source })
     }

@@ -31,6 +31,6 @@ pub use identity::{IdentityError, NodeIdentity};
 pub use node_discovery::{NodeReports, discover_nodes};
 pub use primaries::{FailureAction, PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
 pub use rules::{RULE_BUCKETS, RuleBuckets, RuleGroup, RuleGroups, RuleKey, RuleLease};
-pub use tricord_view::{self as view, disk};
+pub use tricord_cluster_status::{self as view, disk};
 pub use tricord_wire::proto::metadata::{CredentialUse, NodeAddress, RefusedItems, ReplicaReport, TenantUse};
 pub use tricord_wire::{Error, ErrorKind};

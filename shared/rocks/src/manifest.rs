@@ -58,7 +58,7 @@ pub fn remove_from_manifest(dir: &Path, files: &[CorruptSst]) -> Result<(), Erro
         }
         append_record(&mut contents, &record);
     }
-    tricord_files::replace(&path, &contents).map_err(|error| Error::Other {
+    tricord_file_io::replace(&path, &contents).map_err(|error| Error::Other {
         path: path.display().to_string(),
         message: format!("cannot be written: {error}"),
     })

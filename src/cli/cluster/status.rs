@@ -1,10 +1,10 @@
 //! `tricord cluster status`: prints a health summary and tables of members, processes, nodes and shards.
-//! `tricord_view` computes the contents.
+//! `tricord_cluster_status` computes the contents.
 
 use anyhow::{Context, Result};
 use clap::Args;
+use tricord_cluster_status::{ClusterView, NodeView, ProcessView, ShardState};
 use tricord_metadata_client::ClusterHandle;
-use tricord_view::{ClusterView, NodeView, ProcessView, ShardState};
 
 use crate::cli::TimeoutArguments;
 use crate::cli::table;

@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
+use tricord_cluster_status::format_count;
 use tricord_fragment::FragmentStats;
 use tricord_logql::pipeline::SearchNeedle;
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::logql::explain::LogRead;
-use tricord_view::format_count;
 
 use super::format_bytes;
 use super::subplans::ExplainScan;

@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
+use tricord_cluster_status::format_count;
 use tricord_fragment::FragmentStats;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::CallReport;
-use tricord_view::format_count;
 
 use super::{NodeAnnotations, format_bytes, format_duration, write_step};
 
