@@ -45,7 +45,7 @@ pub(crate) async fn start_cluster(tricord: &Path, replicas: u32) -> Result<Local
     let shape = ClusterTopology {
         data_nodes: DATA_NODES,
         shards: 64,
-        replicas: replicas,
+        replicas,
         min_insync: replicas.min(2),
         flags: vec!["--own-telemetry=false".to_owned(), "--retention=0".to_owned()],
         ..ClusterTopology::default()

@@ -150,10 +150,9 @@ impl From<tricord_wire::Error> for Error {
             WireKind::Invalid | WireKind::Conflict => Self::BadData(message),
             WireKind::NotFound => Self::NotFound(message),
             WireKind::StaleEpoch | WireKind::NotServing | WireKind::Unavailable => Self::Unavailable(message),
-            WireKind::Overloaded => Self::Overloaded {
-                message: message,
-                retry_after: error.retry_after.unwrap_or(Duration::from_secs(1)),
-            },
+            WireKind::Overloaded => {
+                Self::Overloaded { message, retry_after: error.retry_after.unwrap_or(Duration::from_secs(1)) }
+            }
             WireKind::Limit => Self::Execution(message),
             WireKind::Timeout => Self::Timeout(message),
             WireKind::Cancelled => Self::Canceled(message),

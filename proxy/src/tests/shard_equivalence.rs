@@ -116,11 +116,8 @@ fn evaluate_locally_with(
     delayed_name_removal: bool,
 ) -> Result<String, String> {
     let expr = parse(query, &ParserOptions::default()).map_err(|error| error.to_string())?;
-    let options = EvalOptions {
-        delayed_name_removal: delayed_name_removal,
-        query_text: Some(query.into()),
-        ..EvalOptions::new(grid)
-    };
+    let options =
+        EvalOptions { delayed_name_removal, query_text: Some(query.into()), ..EvalOptions::new(grid) };
     let evaluated = evaluate(&expr, grid, &example_series(), &NoSources, &options);
     let evaluated = evaluated.map_err(|error| error.to_string())?;
     let mut out = vec![b'{'];

@@ -61,7 +61,7 @@ pub(super) async fn fetch_window(
         fetch_range(time_ns - SEARCH_RANGE_NS, time_ns, count.saturating_sub(index), false).await?;
     lines.extend(same_timestamp.split_off(index.saturating_sub(count)));
     lines.extend(fetch_range(time_ns + 1, time_ns + SEARCH_RANGE_NS, missing_after, true).await?);
-    Ok(ContextWindow { skipped: same_timestamp, lines: lines })
+    Ok(ContextWindow { skipped: same_timestamp, lines })
 }
 
 /// Returns a selector that matches all of a stream's labels.

@@ -79,11 +79,8 @@ async fn old_group_steps_down_after_recovery() {
     // A restarted data node has no shard map, but reports the version that it stored on disk.
     let member = fixture.network.members.lock()["m2:1"].clone();
     wait_for_state(&mut member.states.subscribe(), |state| state.is_bootstrapped()).await;
-    let request = pb::HeartbeatRequest {
-        cluster_id: cluster_id,
-        followed_version: VERSIONS_PER_GROUP,
-        ..Default::default()
-    };
+    let request =
+        pb::HeartbeatRequest { cluster_id, followed_version: VERSIONS_PER_GROUP, ..Default::default() };
     let error = member.heartbeat(request).await.unwrap_err();
     assert!(error.message.contains("recovered without this member"), "{error}");
 }

@@ -58,7 +58,7 @@ impl IndexedSeries<'_> {
     /// Converts the series to a row. Decodes the labels only if `cached_labels` has none for their
     /// fingerprint.
     pub(crate) fn to_row_cached(
-        &self,
+        self,
         cached_labels: &mut dyn FnMut(u128) -> Option<Labels>,
     ) -> Result<CachedSeries, Error> {
         let fingerprint = Labels::fingerprint_encoded(self.labels);
@@ -67,7 +67,7 @@ impl IndexedSeries<'_> {
     }
 
     /// Converts the series to a row, using labels that the caller has already decoded.
-    pub(crate) fn to_row(&self, labels: Labels) -> CachedSeries {
+    pub(crate) fn to_row(self, labels: Labels) -> CachedSeries {
         let fingerprint = Labels::fingerprint_encoded(self.labels);
         CachedSeries { fingerprint, labels, location: self.location }
     }

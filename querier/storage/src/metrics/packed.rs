@@ -47,7 +47,7 @@ impl PackedPages {
             pages[last].extend_from_slice(&bytes);
         }
         pages.last_mut().into_iter().for_each(Vec::shrink_to_fit);
-        Self { bytes: pages.iter().map(Vec::capacity).sum(), pages: pages }
+        Self { bytes: pages.iter().map(Vec::capacity).sum(), pages }
     }
 
     fn floats(&self, offset: u32) -> EncodedSamples<'_> {

@@ -48,7 +48,7 @@ pub(crate) const MAX_PAYLOAD_BYTES: usize = 256 << 20;
 
 impl RecordHeader {
     /// Combines the header with its payload.
-    pub(crate) fn to_entry(&self, payload: Bytes) -> WalEntry {
+    pub(crate) fn to_entry(self, payload: Bytes) -> WalEntry {
         WalEntry { shard: self.shard, seq: self.seq, epoch: self.epoch, payload }
     }
 }

@@ -90,7 +90,7 @@ impl PeerTls {
         let mut config = builder.with_client_auth_cert(identity.0, identity.1)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         let connector = TlsConnector::from(Arc::new(config));
-        Ok(Self { connector, chain: chain, roots, provider: Arc::clone(provider), is_optional })
+        Ok(Self { connector, chain, roots, provider: Arc::clone(provider), is_optional })
     }
 
     /// Checks that peers would accept this process's certificate, both as a client and as a server.

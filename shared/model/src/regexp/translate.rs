@@ -17,7 +17,7 @@ pub(super) fn syntax_error<T>(reason: &str, excerpt: &str) -> TranslateResult<T>
 /// Translates a Go pattern to an equivalent `regex-syntax` pattern.
 pub(super) fn translate(pattern: &str) -> TranslateResult<String> {
     let mut translator = PatternTranslator {
-        pattern: pattern,
+        pattern,
         rest: pattern,
         out: String::with_capacity(pattern.len() + 8),
         open_groups: 0,
